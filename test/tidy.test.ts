@@ -106,8 +106,9 @@ const machine = new Set([
 /** Of these, what the work layer may use: they neither tell the time nor throw dice. */
 const harmlessAtWork = new Set(['Promise', 'Buffer'])
 
-/** Files whose typed arrays have an index that is constant, or masked or clamped by their length. */
+/** The columns, and files whose typed arrays have an index that is constant, or masked or clamped by their length. */
 const fixedTables = [
+  'lib/gossip/state/columns.ts',
   'lib/gossip/state/key-index.ts',
   'lib/gossip/membership/roster.ts',
   'lib/net/auth/replay-filter.ts',
@@ -205,7 +206,7 @@ const rules: readonly Rule[] = [
     name: 'numbers by row are kept in a Column, which cannot be written past its end',
     complaints: ({ path, text }) =>
       path.startsWith('lib/') && !fixedTables.includes(path)
-        ? (text.match(/(?<!new Column\()new (Big)?(Int|Uint|Float)(16|32|64)Array\b.*/g) ?? [])
+        ? (text.match(/new (Big)?(Int|Uint|Float)(16|32|64)Array\b.*/g) ?? [])
         : [],
     caught: [
       { path: 'lib/gossip/a.ts', text: 'const versions = new Float64Array(8)' },

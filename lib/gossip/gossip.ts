@@ -590,7 +590,7 @@ export class Gossip {
       this.#checkRoom(now, () => this.tables.checkRoom(table, key, record.length))
     this.#checkSending(stored, record, now)
     const entry = this.#write(Kind.set, stored, record, ttlMs === undefined ? Infinity : now + ttlMs, now)
-    this.#records.mergeOwn(entry, now)
+    this.#records.mergeOwn(this.#own, entry, now)
     this.#running?.tables.wrote(this.#own, now)
     this.tables.keepBudgets(now)
     return this.#backpressure.hasRoom(this.#running)
@@ -792,19 +792,11 @@ export class Gossip {
   // ---- changes in key spaces
 
   readonly #listener: KeySpaceListener = {
-    changed: (space, entry) => {
-      if (entry.key === capabilitiesKey) {
-        const owner = this.#running?.mesh.named(space.name)
-        if (owner?.space === space) this.#running?.mesh.setCapabilities(owner, copyOfValue(entry))
-        return
-      }
-      if (entry.key === startKey) return
-      if (entry.key === formerKey) {
-        const heard = this.#heard.latest(space.name, decodeFormer(valueOf(entry)))
-        space.heardSequence = Math.max(space.heardSequence, heard)
-      }
+    changed: (space, entry, value) => {
+      const { key } = entry
+      if (isLibrarys(key) && this.#takesKey(space, entry)) return
       const deadline = entry.deadline === Infinity ? undefined : entry.deadline
-      this.#effects.notify({ kind: 'set', peer: space.name, key: entry.key, value: valueOf(entry), deadline })
+      this.#effects.notify({ kind: 'set', peer: space.name, key, value, deadline })
     },
     shared: (space, record) => {
       if (this.#leaving !== undefined && space !== this.#own) return
@@ -836,6 +828,18 @@ export class Gossip {
     },
     omitted: (space, omission, cause) => this.#running?.omissions.leftOut(space.name, omission, cause, this.#now),
     aboutPeer: (space, entry) => this.#onEntryAboutPeer(space, entry),
+  }
+
+  /** Reads the keys of the protocol. Returns whether the key is for the protocol alone. */
+  #takesKey(space: KeySpace, entry: Entry): boolean {
+    if (entry.key === capabilitiesKey) {
+      const owner = this.#running?.mesh.named(space.name)
+      if (owner?.space === space) this.#running?.mesh.setCapabilities(owner, copyOfValue(entry))
+    } else if (entry.key === formerKey) {
+      const heard = this.#heard.latest(space.name, decodeFormer(valueOf(entry)))
+      space.heardSequence = Math.max(space.heardSequence, heard)
+    }
+    return entry.key === capabilitiesKey || entry.key === startKey
   }
 
   #onEntryAboutPeer(space: KeySpace, entry: Entry): void {

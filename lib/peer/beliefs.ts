@@ -5,7 +5,8 @@ import { Slices, type Steps } from '../common/pure/slices.js'
 import type { Clock } from '../common/time/clock.js'
 import type { Reporter } from '../common/warnings.js'
 import { storedKey, userKey } from './names.js'
-import { isLater, isSameValue, stampBytes, stampOf } from './stamps.js'
+import { stampOf } from '../gossip/tables/record.js'
+import { isLater, isSameValue, stampBytes } from './stamps.js'
 import { compile, Topics, type Subscription } from './events/topics.js'
 
 /** How long the deletion of a believed key holds. */
@@ -50,6 +51,11 @@ export class Beliefs {
 
   constructor(believer: Believer) {
     this.#believer = believer
+  }
+
+  /** Whether this peer believes no key. */
+  get isEmpty(): boolean {
+    return this.#topics.isEmpty
   }
 
   /** Adopts matching keys from now on, and those known already. Returns a function that ends it. */

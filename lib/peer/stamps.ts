@@ -1,4 +1,5 @@
 import type { BorrowedBytes } from '../common/pure/borrowed.js'
+import { stampOf } from '../gossip/tables/record.js'
 
 /**
  * Every value begins with the time at which it was set. The stamp is a hybrid logical clock: it follows the wall clock
@@ -63,13 +64,6 @@ export class Stamps {
 /** When a value was set, by its writer's clock: unix time in milliseconds; undefined without a stamp. */
 export function setAt(value: Uint8Array): number | undefined {
   return value.length < stampBytes ? undefined : stampOf(value) / stepsPerMs
-}
-
-/** The stamp of a value that begins at `start`, as a number. */
-export function stampOf(value: BorrowedBytes, start = 0): number {
-  let stamp = 0
-  for (let i = start; i < start + stampBytes; i++) stamp = stamp * 256 + (value[i] as number)
-  return stamp
 }
 
 /** Whether the first value was set later than the second. Equal times are decided alike on all peers. */

@@ -98,7 +98,12 @@ export class ClusterState {
   /** The keys of a peer. */
   keys(peer: string): string[] {
     const { gossip, clock } = this.#parts
-    return gossip.keys(peer, clock.now()).flatMap((key) => userKey(key) ?? [])
+    const keys: string[] = []
+    for (const stored of gossip.keys(peer, clock.now())) {
+      const key = userKey(stored)
+      if (key !== undefined) keys.push(key)
+    }
+    return keys
   }
 
   /**

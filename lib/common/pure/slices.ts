@@ -67,14 +67,14 @@ export class Slices {
     for (let task = this.#first; task !== undefined; task = this.#first) {
       if (this.#stepsLeft <= 0) return void crossings.sliceSteps++
       const { work } = task
-      const before = keySteps()
+      const before = chargedSteps()
       if (typeof work === 'function') {
         this.#stepsLeft--
         this.#remove(task)
         work()
       } else if (work.next().done === true) this.#remove(task)
       else this.#stepsLeft--
-      this.#stepsLeft -= keySteps() - before
+      this.#stepsLeft -= chargedSteps() - before
     }
   }
 
@@ -90,16 +90,21 @@ export class Slices {
 
 /** Handling so many bytes of one key counts as a further step. */
 export const keyBytesPerStep = 256
-let chargedSteps = 0
+let charged = 0
+
+/** The step that runs counts as so many more. */
+export function charge(steps: number): void {
+  charged += steps
+}
 
 /** A key of this size was read or written. A long one makes the step that runs count as several. */
 export function chargeKey(bytes: number): void {
-  if (bytes >= keyBytesPerStep) chargedSteps += Math.floor(bytes / keyBytesPerStep)
+  if (bytes >= keyBytesPerStep) charge(Math.floor(bytes / keyBytesPerStep))
 }
 
-/** The further steps of all long keys in this process. Only its rise during a step has a meaning. */
-export function keySteps(): number {
-  return chargedSteps
+/** All steps that were charged in this process. Only its rise during a step has a meaning. */
+export function chargedSteps(): number {
+  return charged
 }
 
 /** Takes all remaining steps now. */

@@ -4,7 +4,7 @@ import type { Mesh } from '../membership/mesh.js'
 import { Message } from '../wire/message.js'
 import type { Outbox } from './outbox.js'
 import type { Sections } from '../wire/sections.js'
-import { Slices, type Steps } from '../../common/pure/slices.js'
+import { charge, Slices, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /** Sending so many bytes counts as a step. */
@@ -102,8 +102,8 @@ export class Transfers {
     if (this.#canSend(partner, transfer)) {
       const bytes = this.#sendBatch(partner, transfer, this.#now)
       if (transfer.needs.length === 0) this.stop(partner)
-      // A batch is written at once. Its steps are counted afterwards.
-      for (let left = bytes; left >= bytesPerStep; left -= bytesPerStep) yield
+      charge(Math.floor(bytes / bytesPerStep))
+      yield
     }
     transfer.isScheduled = false
     this.#schedule(partner, transfer)

@@ -1,71 +1,106 @@
 import { assert } from '../../common/pure/checks.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
-type Cells = Uint32Array | Float64Array
-
 /**
- * A column of numbers without an end: it grows when a cell beyond its memory is set, and all other cells are 0. A typed
- * array would ignore such a write in silence.
+ * The memory of a column. It doubles up to the size of a page, and then gets further pages. So it never copies much,
+ * and leaves little unused.
  *
- * It doubles up to the size of a page, and then gets further pages. So it never copies much, and leaves little unused.
+ * Each entry of a table takes dozens of reads and writes of cells. So `at` and `set` call nothing, which lets V8
+ * inline them, and each type of array has its own: shared ones would turn each integer into a float.
  */
-export class Column {
+abstract class Pages<Cells extends Uint32Array | Float64Array> {
   /** Small and large columns take the same path, or V8 would compile all callers again when one gets a second page. */
-  readonly #pages: (Cells | undefined)[]
+  protected readonly pages: Cells[]
+  protected readonly bits = thresholds.pageBits
+  protected readonly mask = pageLength() - 1
 
-  /** The type of `cells` decides which numbers fit. The column takes over their memory. */
-  constructor(cells: Cells) {
-    this.#pages = [cells]
-    if (cells.length <= pageLength()) return
-    for (let at = 0; at < cells.length; at += pageLength())
-      this.#pages[pageOf(at)] = cells.subarray(at, at + pageLength())
+  /** @param length the cells that it has memory for at first */
+  constructor(length: number) {
+    this.pages = [this.newPage(Math.min(length, pageLength()))]
+    for (let at = pageLength(); at < length; at += pageLength()) this.pages.push(this.newPage(pageLength()))
   }
 
+  abstract at(index: number): number
+  abstract set(index: number, value: number): void
+  protected abstract newPage(length: number): Cells
+
+  /** Sets a cell that has no memory yet. */
+  protected grow(index: number, value: number): void {
+    assert(index >= 0, 'the index of a cell is not negative')
+    const { pages } = this
+    while (pages.length <= pageOf(index)) pages.push(this.newPage(0))
+    const former = pages[pageOf(index)] as Cells
+    const page = this.newPage(Math.min(pageLength(), Math.max(index + 1, 2 * former.length)))
+    page.set(former)
+    page[placeOf(index)] = value
+    pages[pageOf(index)] = page
+    if (pageOf(index) > 0) crossings.pageBits++
+  }
+
+  /** Frees the memory of the cells from `length` on. */
+  truncate(length: number): void {
+    const page = this.pages[pageOf(length)]
+    this.pages.splice(pageOf(length) + 1)
+    if (page !== undefined && placeOf(length) < page.length)
+      this.pages[pageOf(length)] = page.slice(0, placeOf(length)) as Cells
+  }
+
+  /** Copies the cells of a row to another one. */
+  copyRow(from: number, to: number, cellsPerRow = 1): void {
+    for (let i = 0; i < cellsPerRow; i++) this.set(to * cellsPerRow + i, this.at(from * cellsPerRow + i))
+  }
+}
+
+/**
+ * A column of integers from 0 to 2^32 - 1, without an end: it grows when a cell beyond its memory is set, and all other
+ * cells are 0. A typed array would ignore such a write in silence.
+ */
+export class Column extends Pages<Uint32Array> {
   at(index: number): number {
-    const page = this.#pageOf(index)
-    const place = placeOf(index)
-    return page !== undefined && place < page.length ? (page[place] as number) : 0
+    const number = index >>> this.bits
+    if (number >= this.pages.length) return 0
+    const page = this.pages[number] as Uint32Array
+    const place = index & this.mask
+    return place < page.length ? (page[place] as number) : 0
   }
 
   set(index: number, value: number): void {
-    const page = this.#pageOf(index)
-    const place = placeOf(index)
+    const number = index >>> this.bits
+    const page = number < this.pages.length ? (this.pages[number] as Uint32Array) : undefined
+    const place = index & this.mask
     if (index >= 0 && page !== undefined && place < page.length) page[place] = value
-    else this.#grow(index)[place] = value
+    else this.grow(index, value)
   }
 
   add(index: number, term: number): void {
     this.set(index, this.at(index) + term)
   }
 
-  #pageOf(index: number): Cells | undefined {
-    const number = pageOf(index)
-    return number < this.#pages.length ? this.#pages[number] : undefined
+  protected newPage(length: number): Uint32Array {
+    return new Uint32Array(length)
+  }
+}
+
+/** A {@link Column} of any numbers. */
+export class FloatColumn extends Pages<Float64Array> {
+  at(index: number): number {
+    const number = index >>> this.bits
+    if (number >= this.pages.length) return 0
+    const page = this.pages[number] as Float64Array
+    const place = index & this.mask
+    return place < page.length ? (page[place] as number) : 0
   }
 
-  /** Returns the new page of a cell. */
-  #grow(index: number): Cells {
-    assert(index >= 0, 'the index of a cell is not negative')
-    const pages = this.#pages
-    const Type = pages[0]?.constructor as new (length: number) => Cells
-    const former = this.#pageOf(index) ?? []
-    const page = new Type(Math.min(pageLength(), Math.max(index + 1, 2 * former.length)))
-    page.set(former)
-    if (pageOf(index) > 0) crossings.pageBits++
-    return (pages[pageOf(index)] = page)
+  set(index: number, value: number): void {
+    const number = index >>> this.bits
+    const page = number < this.pages.length ? (this.pages[number] as Float64Array) : undefined
+    const place = index & this.mask
+    if (index >= 0 && page !== undefined && place < page.length) page[place] = value
+    else this.grow(index, value)
   }
 
-  /** Frees the memory of the cells from `length` on. */
-  truncate(length: number): void {
-    const page = this.#pageOf(length)
-    this.#pages.splice(pageOf(length) + 1)
-    if (page !== undefined && placeOf(length) < page.length)
-      this.#pages[pageOf(length)] = page.slice(0, placeOf(length))
-  }
-
-  /** Copies the cells of a row to another one. */
-  copyRow(from: number, to: number, cellsPerRow = 1): void {
-    for (let i = 0; i < cellsPerRow; i++) this.set(to * cellsPerRow + i, this.at(from * cellsPerRow + i))
+  protected newPage(length: number): Float64Array {
+    return new Float64Array(length)
   }
 }
 
@@ -81,5 +116,5 @@ export function pageOf(index: number): number {
 
 /** The place of a cell within its page. */
 export function placeOf(index: number): number {
-  return index & (pageLength() - 1)
+  return index & ((1 << thresholds.pageBits) - 1)
 }

@@ -63,8 +63,10 @@ export function isForNewcomers(version: number, sequence: number): boolean {
  * only until it has spread; see `lib/gossip/tables/retention.ts`.
  */
 export function isShared(key: string): boolean {
+  // After one read past the end of a key, V8 would call a slow function for each character.
+  if (key.length < 2 || key.charCodeAt(0) !== 0) return false
   const letter = key.charCodeAt(1)
-  return key.charCodeAt(0) === 0 && letter >= 0x41 && letter <= 0x5a
+  return letter >= 0x41 && letter <= 0x5a
 }
 
 /**
@@ -106,6 +108,10 @@ export class Entry {
   length = 0
   /** When it expires, on the local clock; Infinity: never. For tombstones: when they can be collected. */
   deadline = Infinity
+  /** Location of the encoded key, if the reader has asked for it. It is valid until the table changes. */
+  keyPage: Uint8Array | undefined = undefined
+  keyStart = 0
+  keyEnd = 0
 
   constructor(kind: Kind, key: string, version: number, deadline: number) {
     this.kind = kind

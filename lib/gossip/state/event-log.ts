@@ -1,7 +1,7 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { copyBytes } from '../wire/bytes.js'
 import { assert, changed } from '../../common/pure/checks.js'
-import { Column } from './columns.js'
+import { Column, FloatColumn } from './columns.js'
 import { entryOverheadBytes } from '../config.js'
 import { Entry, type Kind, type ValueChunk } from './entry.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
@@ -23,7 +23,7 @@ const inForceShare = 1 / 4
 interface EventBlock {
   readonly keys: string[]
   /** Version, deadline and sequence number of each event. */
-  readonly numbers: Column
+  readonly numbers: FloatColumn
   /** Kind of each event, and where its value is. */
   readonly places: Column
   /** The values. `live` is the size of those in force. */
@@ -233,8 +233,8 @@ export class EventLog {
 
   #newBlock(bytes: Uint8Array, isMessage: boolean, room: number): EventBlock {
     const chunk = newChunk(bytes, this.#signed)
-    const numbers = new Column(new Float64Array(room * columns))
-    const places = new Column(new Uint32Array(room * columns))
+    const numbers = new FloatColumn(room * columns)
+    const places = new Column(room * columns)
     return { keys: [], numbers, places, chunk, isMessage, head: 0, count: 0, dueAt: Infinity }
   }
 

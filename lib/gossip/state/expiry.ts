@@ -1,5 +1,5 @@
 import { assert, changed } from '../../common/pure/checks.js'
-import { keySteps, Slices } from '../../common/pure/slices.js'
+import { chargedSteps, Slices } from '../../common/pure/slices.js'
 import { thresholds } from '../../common/pure/thresholds.js'
 
 /** Width of a bucket: entries expire up to this much late, later if they are many. Reads check the exact deadline. */
@@ -100,8 +100,8 @@ export class Expiry {
   /** Passes the timers that are due to their owners, at most a slice. {@link Expiry.nextDue} shows if some are left. */
   run(now: number): void {
     const stepsMax = thresholds.sliceSteps + (this.#extraSteps ?? 0)
-    const before = keySteps()
-    for (let steps = 0; steps + keySteps() - before < stepsMax && this.nextDue <= now; steps++) {
+    const before = chargedSteps()
+    for (let steps = 0; steps + chargedSteps() - before < stepsMax && this.nextDue <= now; steps++) {
       const timer = (this.#heap[0] as Bucket).next as LinkedTimer
       this.cancel(timer)
       timer.owner.expire(timer, now)

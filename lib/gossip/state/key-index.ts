@@ -4,6 +4,7 @@ import { assert } from '../../common/pure/checks.js'
 import { chargeKey, endsStep, type Slices, type Steps } from '../../common/pure/slices.js'
 import { Column, placeOf } from './columns.js'
 import { keyBytesMax } from '../config.js'
+import type { Entry } from './entry.js'
 import { KeyBytes } from './key-bytes.js'
 import { Numbering } from './numbering.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
@@ -49,7 +50,7 @@ export class KeyIndex {
   /** The keys. Behind them is the key of the latest lookup, ready to be added. */
   readonly #bytes = new KeyBytes()
   /** For each row: where its key begins, and its hash. Then where the last key ends. */
-  #cells = new Column(new Uint32Array(16))
+  #cells = new Column(16)
   /**
    * A row plus 1, or 0 if the slot is free. About half are in use at most. The bits that no row needs come from the
    * hash, so that most mismatches are found without reading the row.
@@ -66,6 +67,7 @@ export class KeyIndex {
   // The latest lookup. Most callers read a key and then change it.
   #key: string | undefined = undefined
   #keyRow = -1
+  #keyStart = 0
   #keyEnd = 0
   #keyHash = 0
 
@@ -78,7 +80,10 @@ export class KeyIndex {
 
   /** The row of a key, or -1. */
   find(key: string): number {
-    if (key === this.#key) return this.#keyRow
+    return this.#key !== undefined && key === this.#key ? this.#keyRow : this.#lookUp(key)
+  }
+
+  #lookUp(key: string): number {
     // Longer keys are never stored, so a lookup of one must not enlarge the memory.
     if (key.length > keyBytesMax) return -1
     this.#encode(key)
@@ -87,7 +92,7 @@ export class KeyIndex {
 
   /** The row of the key behind the others, or -1. */
   #probeLatest(): number {
-    return this.#probe(this.#cells.at(2 * this.#rowCount), this.#keyEnd, this.#keyHash)
+    return this.#probe(this.#keyStart, this.#keyEnd, this.#keyHash)
   }
 
   /** The row of the key in a range of the bytes, or -1. */
@@ -122,6 +127,7 @@ export class KeyIndex {
     }
     chargeKey(end - place)
     this.#key = key
+    this.#keyStart = start
     this.#keyEnd = start + end - place
     this.#keyHash = finished(hash)
   }
@@ -162,6 +168,7 @@ export class KeyIndex {
       hash = mixed(hash, byte)
     }
     this.#key = undefined
+    this.#keyStart = behind
     this.#keyEnd = behind + end - start
     this.#keyHash = finished(hash)
     return this.#probeLatest()
@@ -172,11 +179,11 @@ export class KeyIndex {
     const row = this.#rowCount++
     this.#cells.set(2 * row + 1, this.#keyHash)
     this.#cells.set(2 * row + 2, this.#keyEnd)
-    assert(this.#liesInItsPage(row), 'a key lies within the memory of its index')
+    assert(this.#liesInItsPage(this.#keyStart, this.#keyEnd), 'a key lies within the memory of its index')
     this.size++
-    this.#link(row)
+    this.#link(row, this.#keyHash)
     if (this.#rehash === undefined && 2 * this.#rowCount > this.#slots.length) this.#beginRehash()
-    this.#continueRehash()
+    if (this.#rehash !== undefined) this.#continueRehash()
     return row
   }
 
@@ -217,9 +224,20 @@ export class KeyIndex {
 
   keyAt(row: number): string {
     const start = this.#cells.at(2 * row)
-    const length = this.keyBytesAt(row)
+    const length = this.#cells.at(2 * row + 2) - start
+    const place = placeOf(start)
     chargeKey(length)
-    return decodeText(this.#bytes.page(start), placeOf(start), placeOf(start) + length)
+    return decodeText(this.#bytes.page(start), place, place + length)
+  }
+
+  /** Points an entry to the key of a row. */
+  point(entry: Entry, row: number): void {
+    const start = this.#cells.at(2 * row)
+    const length = this.#cells.at(2 * row + 2) - start
+    chargeKey(length)
+    entry.keyPage = this.#bytes.page(start)
+    entry.keyStart = placeOf(start)
+    entry.keyEnd = entry.keyStart + length
   }
 
   /** Size of a key. */
@@ -233,9 +251,8 @@ export class KeyIndex {
     writer.bytes(this.#bytes.page(start), placeOf(start), placeOf(start) + this.keyBytesAt(row))
   }
 
-  #liesInItsPage(row: number): boolean {
-    const start = this.#cells.at(2 * row)
-    const length = this.keyBytesAt(row)
+  #liesInItsPage(start: number, end: number): boolean {
+    const length = end - start
     return length === 0 || (length > 0 && placeOf(start) + length <= this.#bytes.page(start).length)
   }
 
@@ -260,17 +277,15 @@ export class KeyIndex {
     }
   }
 
-  /** The rows whose keys begin with a text of ASCII characters. No other key is decoded. */
-  rowsWith(prefix: string): number[] {
-    const rows: number[] = []
-    for (let row = 0; row < this.#rowCount; row++) {
-      const start = this.#cells.at(2 * row)
-      const bytes = this.#bytes.page(start)
-      let same = 0
-      while (same < prefix.length && bytes[placeOf(start) + same] === prefix.charCodeAt(same)) same++
-      if (same === prefix.length && same <= this.keyBytesAt(row) && this.has(row)) rows.push(row)
-    }
-    return rows
+  /** Whether a row has a key that begins with a text of ASCII characters. Decodes nothing. */
+  hasPrefix(row: number, prefix: string): boolean {
+    if (!this.has(row)) return false
+    if (prefix === '') return true
+    const start = this.#cells.at(2 * row)
+    const bytes = this.#bytes.page(start)
+    let same = 0
+    while (same < prefix.length && bytes[placeOf(start) + same] === prefix.charCodeAt(same)) same++
+    return same === prefix.length && same <= this.keyBytesAt(row)
   }
 
   /** Moves the rows down over the deleted ones. Between two steps the index is whole, with a gap of deleted rows. */
@@ -363,11 +378,10 @@ export class KeyIndex {
   }
 
   /** Puts a row into the first slot that is free or holds a deleted row. */
-  #link(row: number): void {
+  #link(row: number, hash: number): void {
     const slots = this.#slots
     const cells = this.#cells
     const mask = slots.length - 1
-    const hash = cells.at(2 * row + 1)
     const hasDeleted = this.size < this.#rowCount
     let slot = hash & mask
     for (; slots[slot] !== 0; slot = (slot + 1) & mask) {
@@ -385,7 +399,7 @@ export class KeyIndex {
       const start = this.#cells.at(2 * row)
       const end = this.#cells.at(2 * row + 2)
       const isInGap = row >= this.#numbering.count && row < this.#numbering.reached
-      assert(isInGap ? !this.has(row) : this.#liesInItsPage(row), 'the keys of an index lie end to end')
+      assert(isInGap ? !this.has(row) : this.#liesInItsPage(start, end), 'the keys of an index lie end to end')
       if (!this.has(row)) {
         deletedBytes += rowBytes + end - start
         continue

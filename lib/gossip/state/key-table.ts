@@ -1,6 +1,7 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { assert, changed } from '../../common/pure/checks.js'
 import { endsStep, type Steps } from '../../common/pure/slices.js'
+import { isOpening } from '../wire/records.js'
 import { Column } from './columns.js'
 import { Entry, Kind } from './entry.js'
 import type { Expiry, Timer, TimerOwner } from './expiry.js'
@@ -22,7 +23,7 @@ export class KeyTable implements RowOwner {
   readonly #expiry: Expiry
   readonly #owner: TimerOwner
   /** By row: twice the entry's position in the log, plus its kind. */
-  readonly #states = new Column(new Uint32Array(8))
+  readonly #states = new Column(8)
   readonly #timers = new RowTimers()
   readonly #log = new RowLog((row, position) => this.#states.set(row, 2 * position + (this.#states.at(row) & 1)))
 
@@ -45,27 +46,51 @@ export class KeyTable implements RowOwner {
     return row < 0 ? undefined : this.#at(row, key)
   }
 
+  /** Points a stored entry to the bytes of its key. */
+  pointToKey(entry: Entry): void {
+    this.#index.point(entry, this.#rowOf(entry.key))
+  }
+
   /** The entry that a timer belongs to; undefined for the timer of another table. */
   of(timer: Timer): Entry | undefined {
     return this.#timers.at(timer.row) === timer ? this.#at(timer.row) : undefined
   }
 
-  /** Calls a function for all entries whose keys have an ASCII prefix, in the order in which their keys first came. */
-  forEach(each: (entry: Entry) => void, prefix = ''): void {
-    for (const row of this.#index.rowsWith(prefix)) each(this.#at(row))
+  /** The keys with a value and an ASCII prefix, in the order in which they first came. Omits the opening of a log. */
+  keys(now: number, prefix: string): string[] {
+    const keys: string[] = []
+    for (let row = 0; row < this.#index.rowCount; row++) {
+      const key = this.#index.hasPrefix(row, prefix) ? this.#listedKey(row, now) : undefined
+      if (key !== undefined) keys.push(key)
+    }
+    return keys
   }
 
-  /** The entries in the same order, without keys that are added meanwhile. */
-  *walk(): Iterable<Entry> {
-    for (const row of this.#index.rows(false)) yield this.#at(row)
+  /** All such keys one by one, with undefined for each other entry. Omits the keys that are added meanwhile. */
+  *walkKeys(now: number): Iterable<string | undefined> {
+    for (const row of this.#index.rows(false)) yield this.#listedKey(row, now)
   }
 
-  /** Returns a function that reads the confirmed entries after `version`: one with each call, then undefined. */
-  after(version: number): () => Entry | undefined {
+  #listedKey(row: number, now: number): string | undefined {
+    if ((this.#states.at(row) & 1) !== Kind.set || (this.#timers.at(row)?.deadline ?? Infinity) <= now) return undefined
+    const key = this.#index.keyAt(row)
+    return isOpening(key) ? undefined : key
+  }
+
+  /**
+   * Returns a function that reads the confirmed entries after `version`: one with each call, then undefined.
+   *
+   * @param keyAs `bytes` leaves the `key` of each entry empty, and points the entry to its bytes instead
+   */
+  after(version: number, keyAs: 'text' | 'bytes' = 'text'): () => Entry | undefined {
     const next = this.#log.after(version)
     return () => {
       const row = next()
-      return row < 0 ? undefined : this.#at(row)
+      if (row < 0) return undefined
+      if (keyAs === 'text') return this.#at(row)
+      const entry = this.#at(row, '')
+      this.#index.point(entry, row)
+      return entry
     }
   }
 

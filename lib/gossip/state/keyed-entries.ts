@@ -65,17 +65,21 @@ export class KeyedEntries implements TimerOwner {
     return this.#table?.get(key)
   }
 
-  forEach(each: (entry: Entry) => void, prefix = ''): void {
-    this.#table?.forEach(each, prefix)
+  pointToKey(entry: Entry): void {
+    this.#table?.pointToKey(entry)
+  }
+
+  keys(now: number, prefix: string): string[] {
+    return this.#table?.keys(now, prefix) ?? []
   }
 
   /** A walk outlasts {@link KeyedEntries.clear}. */
-  walk(): Iterable<Entry> {
-    return this.#table?.walk() ?? []
+  walkKeys(now: number): Iterable<string | undefined> {
+    return this.#table?.walkKeys(now) ?? []
   }
 
-  after(version: number): () => Entry | undefined {
-    return this.#table?.after(version) ?? noEntries
+  after(version: number, keyAs?: 'text' | 'bytes'): () => Entry | undefined {
+    return this.#table?.after(version, keyAs) ?? noEntries
   }
 
   unconfirmed(): Iterable<Entry> {
@@ -119,10 +123,11 @@ export class KeyedEntries implements TimerOwner {
   }
 
   #count(entry: Entry, sign: 1 | -1): void {
-    this.stateBytes += sign * sizeOfEntry(entry)
+    const bytes = sign * sizeOfEntry(entry)
+    this.stateBytes += bytes
     if (entry.kind === Kind.set) this.valueCount += sign
-    if (entry.kind !== Kind.set) this.tombstoneBytes += sign * sizeOfEntry(entry)
-    else if (isShared(entry.key)) this.sharedBytes += sign * sizeOfEntry(entry)
+    if (entry.kind !== Kind.set) this.tombstoneBytes += bytes
+    else if (isShared(entry.key)) this.sharedBytes += bytes
     if (sign < 0) this.#owner.entryReplaced(entry.version)
   }
 

@@ -31,8 +31,8 @@ const laterSteps = 2
 
 /** Receives the changes of a key space, in version order. */
 export interface KeySpaceListener {
-  /** A key has a new value. */
-  changed(space: KeySpace, entry: Entry): void
+  /** A key has a new value, which lies in the memory of its message. */
+  changed(space: KeySpace, entry: Entry, value: Uint8Array): void
   /** A record of a shared table has arrived, or an own one has been signed. It must not call the protocol. */
   shared(space: KeySpace, record: Entry): void
   /** Such a record has come without its value, or there is no room for it. */
@@ -127,16 +127,12 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
 
   /** `prefix` must be ASCII. */
   keys(now: number, prefix = ''): string[] {
-    const keys: string[] = []
-    this.keyed.forEach((entry) => {
-      if (isListed(entry, now)) keys.push(entry.key)
-    }, prefix)
-    return keys
+    return this.keyed.keys(now, prefix)
   }
 
   /** The same one by one, with undefined for each other entry. The entries may change meanwhile, or be cleared. */
   walkKeys(now: number): Iterable<string | undefined> {
-    return listedKeys(this.keyed.walk(), now)
+    return this.keyed.walkKeys(now)
   }
 
   /** The owner's current suspect, dead and alive messages, oldest first. */
@@ -299,7 +295,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     proofs?: EntryProofs,
     receiver?: Receiver,
   ): number {
-    const nextKeyed = this.keyed.after(from)
+    const nextKeyed = this.keyed.after(from, proofs === undefined ? 'bytes' : 'text')
     const nextEvent = this.events?.after(from) ?? noEntries
     let keyed = nextKeyed()
     let event = nextEvent()
@@ -356,7 +352,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
         const record = readRecord(reader, version, this.limits, proofs)
         if (record === undefined) return
         const cause = causeOfOmission(record, this.limits, leaves)
-        this.#receive(record, reader.source, proofs && readProof(reader, record, proofs), cause, now)
+        this.#receive(record, reader, proofs && readProof(reader, record, proofs), cause, now)
         version = record.version
       }
     } finally {
@@ -369,12 +365,13 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
   /** Applies a record unless it is known. In a signed log, `proven` is its value with the proof. */
   #receive(
     record: ReceivedRecord,
-    source: Uint8Array,
+    reader: Reader,
     proven: BorrowedBytes | undefined,
     cause: OmissionCause | undefined,
     now: number,
   ): void {
     const { kind, key, version, sequence, leftMs, start, length, valueBytes } = record
+    const { source } = reader
     if (version <= this.maxVersion) return
     if (kind <= Kind.tombstone && this.#resync?.isOutdated(this.keyed, key, version) === true) return
     const deadline = kind === Kind.tombstone ? now + this.limits.tombstoneGraceMs : now + leftMs
@@ -384,8 +381,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     if (isRecord && (cause !== undefined || !this.#hasRoomForShared(length))) this.listener.sharedMissed(this)
     else if (cause !== undefined) this.#omit(entry, omissionOf(entry, source, start, length, valueBytes), cause, now)
     else if (kind > Kind.tombstone) this.#applyEvent(entry, source, start, start + length, proven, now)
-    else if (proven === undefined) this.#apply(entry, source, start, start + length, now)
-    else this.#apply(entry, proven, 0, proven.length, now)
+    else this.#apply(entry, length === 0 ? noBytes : reader.view(start, length), proven, now)
   }
 
   #hasRoomForShared(bytes: number): boolean {
@@ -401,7 +397,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     } else {
       entry.kind = Kind.tombstone
       entry.deadline += this.limits.tombstoneGraceMs
-      this.#apply(entry, noBytes, 0, 0, now)
+      this.#apply(entry, noBytes, undefined, now)
     }
     this.#omissions ??= new Omissions()
     this.#omissions.add(entry.version, omission)
@@ -448,12 +444,15 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     if (this.#hasBeenComplete && missing > 0) this.listener.eventsMissed(this, missing)
   }
 
-  #apply(entry: Entry, source: BorrowedBytes, start: number, end: number, now: number): void {
-    entry.length = end - start
-    const before = this.keyed.get(entry.key)
+  /** The value is a part of the message. A signed log stores `proven` instead, which ends with its proof. */
+  #apply(entry: Entry, value: Uint8Array, proven: BorrowedBytes | undefined, now: number): void {
+    const { key } = entry
+    const stored = proven ?? value
+    entry.length = stored.length
+    const before = this.keyed.get(key)
     const growth = entry.deadline > now ? sizeOfValue(entry) - sizeOfValue(before) : 0
-    if (growth > 0 && this.valueBytes + growth > this.#roomFor(entry.key)) {
-      return this.#drop(entry, before, omissionOf(entry, source, start, end - start, end - start), now)
+    if (growth > 0 && !this.#hasRoom(key, this.valueBytes + growth)) {
+      return this.#drop(entry, before, omissionOf(entry, stored, 0, stored.length, stored.length), now)
     }
     const isRepeated = before !== undefined && before.version === entry.version
     if (before !== undefined) this.keyed.expireIfDue(before, now)
@@ -469,19 +468,21 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
       entry.deadline = now + this.limits.tombstoneGraceMs
     }
     const hasValue = entry.kind === Kind.set || this.signature !== undefined
-    this.keyed.replace(before, entry, source, start, hasValue ? end : start)
-    this.#expiry.enlarge(laterStepsOf(entry.key))
+    this.keyed.replace(before, entry, stored, 0, hasValue ? stored.length : 0)
+    this.#expiry.enlarge(laterStepsOf(key))
     if (isRepeated && hadValue) return
-    if (entry.key === '') this.listener.aboutPeer(this, entry)
-    else if (isShared(entry.key) && entry.kind === Kind.set) this.listener.shared(this, entry)
-    else if (isShared(entry.key)) this.listener.sharedMissed(this)
-    else if (entry.kind === Kind.set) this.listener.changed(this, entry)
-    else if (hadValue) this.listener.removed(this, entry.key)
+    if (key === '') this.listener.aboutPeer(this, entry)
+    else if (!isShared(key)) {
+      if (entry.kind === Kind.set) this.listener.changed(this, entry, value)
+      else if (hadValue) this.listener.removed(this, key)
+    } else if (entry.kind === Kind.set) this.listener.shared(this, entry)
+    else this.listener.sharedMissed(this)
   }
 
   /** The owner keeps to `maxStateBytes`. A copy can hold more for a while: values whose deletion is on its way. */
-  #roomFor(key: string): number {
-    return 2 * this.limits.maxStateBytes + (this.#resync?.extraBytes ?? 0) + (isLibrarys(key) ? libraryBytes : 0)
+  #hasRoom(key: string, bytes: number): boolean {
+    const room = 2 * this.limits.maxStateBytes + (this.#resync?.extraBytes ?? 0)
+    return bytes <= room || (isLibrarys(key) && bytes <= room + libraryBytes)
   }
 
   /** The value is a range of the message. In a signed log it is `proven` instead, which ends with its proof. */
@@ -572,14 +573,6 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     this.events = undefined
     this.#expireEventsAt(Infinity)
   }
-}
-
-function isListed(entry: Entry, now: number): boolean {
-  return entry.kind === Kind.set && entry.deadline > now && !isOpening(entry.key)
-}
-
-function* listedKeys(entries: Iterable<Entry>, now: number): Iterable<string | undefined> {
-  for (const entry of entries) yield isListed(entry, now) ? entry.key : undefined
 }
 
 /** The steps that an entry may cause later. Each of them reads or writes its key up to three times. */

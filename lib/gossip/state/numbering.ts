@@ -16,7 +16,7 @@ export class Numbering {
 
   /** Keeps the row that the compaction has reached, and returns its new number. */
   keep(): number {
-    this.#formers ??= new Column(new Uint32Array(8))
+    this.#formers ??= new Column(8)
     this.#formers.set(this.count, this.reached)
     return this.count++
   }

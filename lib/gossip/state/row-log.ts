@@ -1,6 +1,6 @@
 import { assert } from '../../common/pure/checks.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
-import { Column } from './columns.js'
+import { Column, FloatColumn } from './columns.js'
 
 /** In place of the row of an entry that was replaced or deleted. */
 const noRow = 0xffff_ffff
@@ -18,8 +18,8 @@ interface Cursor {
  */
 export class RowLog {
   readonly #moved: (row: number, position: number) => void
-  readonly #versions = new Column(new Float64Array(8))
-  readonly #rows = new Column(new Uint32Array(8))
+  readonly #versions = new FloatColumn(8)
+  readonly #rows = new Column(8)
   #length = 0
   /** Number of entries. */
   #size = 0

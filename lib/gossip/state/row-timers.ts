@@ -11,7 +11,7 @@ export class RowTimers {
   }
 
   at(row: number): Timer | undefined {
-    return this.#pages[pageOf(row)]?.[placeOf(row)]
+    return this.#pages.length === 0 ? undefined : this.#pages[pageOf(row)]?.[placeOf(row)]
   }
 
   /** Stores a timer in its row. */
@@ -21,9 +21,8 @@ export class RowTimers {
 
   /** Removes and returns the timer of a row. */
   take(row: number): Timer | undefined {
-    const page = this.#pages[pageOf(row)]
-    const timer = page?.[placeOf(row)]
-    if (page !== undefined && timer !== undefined) page[placeOf(row)] = undefined
+    const timer = this.at(row)
+    if (timer !== undefined) (this.#pages[pageOf(row)] as (Timer | undefined)[])[placeOf(row)] = undefined
     return timer
   }
 

@@ -32,7 +32,7 @@ export class ValueHeap {
   /** Number of the chunk that takes new values. */
   #current = 0
   /** For each row: the number of its chunk, and where its head begins. */
-  readonly #places = new Column(new Uint32Array(16))
+  readonly #places = new Column(16)
   /** Size of all values with their heads. */
   #live = 0
 

@@ -27,7 +27,7 @@ export class Fingerprints {
     if (request.left % pairBytes !== 0) throw new Malformed('a list ends within a pair')
     let slots = 1
     while (slots < 1 + (1.5 * request.left) / pairBytes) slots *= 2
-    this.#cells = new Column(new Uint32Array(2 * slots))
+    this.#cells = new Column(2 * slots)
     this.#mask = 2 * slots - 2
     this.#seed = seed
     this.#request = request

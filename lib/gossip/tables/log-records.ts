@@ -1,12 +1,12 @@
-import { encodeText } from '../wire/bytes.js'
+import { noBytes } from '../wire/bytes.js'
 import type { Entry } from '../state/entry.js'
 import type { KeySpace } from '../state/keyspace.js'
 import { credentialLength, credentialOf, proofOf, type LogSignature } from '../signing/log-signature.js'
-import { valueOf } from '../state/value-heap.js'
+import { valueLength } from '../state/value-heap.js'
 import { Author } from './authors.js'
 import { Flag, flagsOf, isRecord, readCopy } from './record.js'
 import type { TableStore } from './store.js'
-import { wholeWrite, type Write } from './table.js'
+import type { Write } from './table.js'
 
 /** Merges the records of logs into the tables. */
 export class LogRecords {
@@ -22,14 +22,14 @@ export class LogRecords {
 
   /** A record that its log has stored. An own one comes again when it has been signed. */
   mergeEntry(space: KeySpace, entry: Entry, now: number): void {
-    const write = wholeWrite(encodeText(entry.key), valueOf(entry), this.#ownerOf(space), entry.deadline)
+    const write = writeOf(space, entry, this.#ownerOf(space))
     if (space.signature !== undefined) write.proof = proofOf(entry)
     this.#merge(write, now)
   }
 
   /** A record that this peer has just written. */
-  mergeOwn(entry: Entry, now: number): void {
-    this.#merge(wholeWrite(encodeText(entry.key), valueOf(entry), this.#store.self, entry.deadline), now)
+  mergeOwn(space: KeySpace, entry: Entry, now: number): void {
+    this.#merge(writeOf(space, entry, this.#store.self), now)
   }
 
   #merge(write: Write, now: number): void {
@@ -61,4 +61,13 @@ export class LogRecords {
     }
     return owner
   }
+}
+
+/** An entry as a write that lies in the memory of its log. Merge it before the log changes. */
+function writeOf(space: KeySpace, entry: Entry, author: Author): Write {
+  space.keyed.pointToKey(entry)
+  const { keyPage: key = noBytes, keyStart, keyEnd, offset: start, deadline } = entry
+  const source = entry.chunk?.bytes ?? noBytes
+  const end = start + valueLength(entry)
+  return { key, keyStart, keyEnd, source, start, end, author, proof: undefined, deadline, isEnd: false }
 }

@@ -34,10 +34,12 @@ export const proofBytesMax = 32_768
 /** Highest valid stamp. Beyond it, later stamps could not be counted exactly. */
 const stampMax = Number.MAX_SAFE_INTEGER - 1
 
-export function stampOf(record: BorrowedBytes, start = 0): number {
-  let stamp = 0
-  for (let i = start; i < start + stampBytes; i++) stamp = stamp * 256 + (record[i] as number)
-  return stamp
+/** The stamp of a record or a value that begins at `start`, as a number. */
+export function stampOf(value: BorrowedBytes, start = 0): number {
+  const high = ((value[start] as number) << 16) | ((value[start + 1] as number) << 8) | (value[start + 2] as number)
+  const middle = ((value[start + 3] as number) << 8) | (value[start + 4] as number)
+  const low = ((value[start + 5] as number) << 8) | (value[start + 6] as number)
+  return high * 0x1_0000_0000 + middle * 0x1_0000 + low
 }
 
 /** Continues a hash with the stamp of a record. */

@@ -58,7 +58,7 @@ export class Sums {
   #values = 0
   #deletions = 0
   /** The sum of the values of each bucket, then that of its deletions. */
-  readonly #cells = new Column(new Uint32Array(0))
+  readonly #cells = new Column(0)
 
   get values(): number {
     return this.#values >>> 0

@@ -1,7 +1,7 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { encodeText, Writer } from '../wire/bytes.js'
 import { assert, changed } from '../../common/pure/checks.js'
-import { Column } from '../state/columns.js'
+import { Column, FloatColumn } from '../state/columns.js'
 import { entryOverheadBytes } from '../config.js'
 import { Entry, Kind } from '../state/entry.js'
 import type { Expiry, Timer, TimerOwner } from '../state/expiry.js'
@@ -95,9 +95,9 @@ export class Table implements TimerOwner, RowOwner {
   readonly #seed: number
   readonly #index: KeyIndex
   readonly #heap: ValueHeap
-  readonly #cells = new Column(new Uint32Array(3 * cell.count))
+  readonly #cells = new Column(3 * cell.count)
   /** By row; 0: never. */
-  readonly #deadlines = new Column(new Float64Array(7))
+  readonly #deadlines = new FloatColumn(7)
   /** By row, for values with a deadline. Deletions are swept instead. */
   readonly #timers = new RowTimers()
 

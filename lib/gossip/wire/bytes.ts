@@ -164,7 +164,8 @@ export class Writer {
 
   /** Returns a copy of the bytes and empties the writer. */
   take(): Uint8Array {
-    const taken = this.#bytes.slice(0, this.#length)
+    // Unlike `slice`, this does not fill the new memory with zeros first.
+    const taken = new Uint8Array(this.#bytes.subarray(0, this.#length))
     this.#length = 0
     return taken
   }
@@ -189,10 +190,13 @@ export class Writer {
   }
 }
 
-/** Copies a range. For short ranges, like most values, a loop is faster than `set`. */
+/** Up to this size, a loop copies bytes faster than a view and `set`. */
+export const loopBytesMax = 48
+
+/** Copies a range. */
 export function copyBytes(source: BorrowedBytes, start: number, end: number, target: Uint8Array, at: number): void {
   assert(end <= source.length && at + end - start <= target.length, 'a copy lies within its source and its target')
-  if (end - start > 48) {
+  if (end - start > loopBytesMax) {
     target.set(start === 0 && end === source.length ? source : source.subarray(start, end), at)
     return
   }
@@ -240,6 +244,8 @@ export class Reader {
   readonly end: number
   /** Number of skipped items that only a later release knows. */
   unknown = 0
+  /** That of `source`, whose getter takes as long as making a view. */
+  #buffer: ArrayBufferLike | undefined = undefined
 
   constructor(source: Uint8Array, at = 0, end = source.length) {
     this.source = source
@@ -325,6 +331,11 @@ export class Reader {
     const length = this.length(max)
     const start = this.skip(length)
     return this.source.subarray(start, start + length)
+  }
+
+  /** A part of the message, in half the time of `subarray`. */
+  view(start: number, length: number): Uint8Array {
+    return new Uint8Array((this.#buffer ??= this.source.buffer), this.source.byteOffset + start, length)
   }
 
   /** A text that is likely to repeat, such as the name of a peer or an event. Uses a cache. */

@@ -1,6 +1,6 @@
 /** Reads and writes the records of a delta: one for each entry of a log, then `endOfRecords`. */
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
-import { counterMax, Malformed, noBytes, type Reader, type Writer } from './bytes.js'
+import { counterMax, decodeText, loopBytesMax, Malformed, noBytes, type Reader, type Writer } from './bytes.js'
 import { type Capabilities, capabilitiesBytesMax, capabilitiesKey } from '../capabilities.js'
 import { keyBytesMax, protocolValueBytesMax } from '../config.js'
 import {
@@ -41,18 +41,25 @@ export function writeRecord(writer: Writer, entry: Entry, previous: number, now:
   const timed = kind !== Kind.tombstone && entry.deadline !== Infinity
   writer.u8(timed ? kind | timedFlag : kind)
   writer.varint(entry.version - previous)
-  if (kind <= Kind.event) writer.text(entry.key)
+  if (entry.keyPage !== undefined) writer.bytes(entry.keyPage, entry.keyStart, entry.keyEnd)
+  else if (kind <= Kind.event) writer.text(entry.key)
   if (kind === Kind.event) writer.varint(entry.sequence)
   if (timed) writer.varint(over ? 0 : Math.ceil(entry.deadline - now))
   if (kind === Kind.tombstone) return
-  if (entry.chunk === undefined) writer.u8(0)
-  else writer.bytes(entry.chunk.bytes, entry.offset, entry.offset + entry.length)
+  const { chunk, offset, length } = entry
+  if (chunk === undefined) writer.u8(0)
+  else if (length <= loopBytesMax) writer.bytes(chunk.bytes, offset, offset + length)
+  // Unlike `subarray`, this does not look up the buffer and the constructor.
+  else writer.bytes(new Uint8Array(chunk.buffer, chunk.bytes.byteOffset + offset, length))
 }
 
 /** What stands for an entry that exceeds the limits of a receiver; undefined if it does not. */
 export function omissionFor(entry: Entry, receiver: EntryLimits): Omission | undefined {
+  const { keyPage, keyStart, keyEnd } = entry
+  const keyBytesAtMost = keyPage === undefined ? 3 * entry.key.length : keyEnd - keyStart
   // With its proof, the stored value is longer than the one that counts.
-  if (exceededLimit(entry.key, entry.length, receiver) === undefined) return undefined
+  if (entry.length <= receiver.maxValueBytes && keyBytesAtMost <= receiver.maxKeyBytes) return undefined
+  if (keyPage !== undefined) entry.key = decodeText(keyPage, keyStart, keyEnd)
   if (entry.kind !== Kind.event && (entry.kind !== Kind.set || isOpening(entry.key))) return undefined
   const value = valueOf(entry)
   return exceededLimit(entry.key, value.length, receiver) && omissionOf(entry, value, 0, value.length, value.length)
@@ -176,7 +183,7 @@ function isEssential(kind: Kind, key: string): boolean {
 
 /** Whether a key belongs to the entries that every log begins with. Users never see these keys. */
 export function isOpening(key: string): boolean {
-  return key === '' || key === capabilitiesKey
+  return key.length <= capabilitiesKey.length && (key === '' || key === capabilitiesKey)
 }
 
 /** Bound on the value of an entry that cannot be left out. */

@@ -66,9 +66,16 @@ export class Delivery {
 
   /** While the peer leaves, it reports only that others leave out its last writes. */
   notices(batch: readonly Notice[]): void {
-    const { lifecycle, gossip } = this.#parts
+    const { lifecycle, gossip, stamps } = this.#parts
     const all = this.#postponed.length > 0 && lifecycle.isRunning ? [...this.#postponed.splice(0), ...batch] : batch
+    /** Only a handler can change this, so it holds until the next delivery. */
+    let ignoresKeys: boolean | undefined
     for (const notice of all) {
+      if (notice.kind === 'set' && (ignoresKeys ??= lifecycle.isRunning && this.#hasNoKeyHandler())) {
+        if (userKey(notice.key) !== undefined) stamps.see(notice.value)
+        continue
+      }
+      ignoresKeys = undefined
       if (lifecycle.isRunning) this.#deliver(notice)
       else if (notice.kind === 'expired' && notice.peer === gossip.name) this.#postponed.push(notice)
       else if (notice.kind === 'incomplete') this.#deliverIncomplete(notice)
@@ -76,10 +83,14 @@ export class Delivery {
     }
   }
 
+  #hasNoKeyHandler(): boolean {
+    return this.knows.isEmpty && this.beliefs.isEmpty && !this.#parts.announcer.isWanted('set')
+  }
+
   /** Reports a key of another peer. */
-  set(peer: string, key: string, value: unknown, expiresAt: number | undefined): void {
+  set(peer: string, key: string, value: unknown, expiresAt: number | undefined, knows = this.knows.find(key)): void {
     const { announcer } = this.#parts
-    this.#call(this.knows.find(key), key, [peer, value, key, expiresAt])
+    this.#call(knows, key, [peer, value, key, expiresAt])
     announcer.announce('set', peer, key, value, expiresAt)
     announcer.announceIn('set', key, peer, value, expiresAt)
   }
@@ -157,9 +168,10 @@ export class Delivery {
     const { announcer, state, stamps } = this.#parts
     stamps.see(value)
     this.beliefs.take(peer, key, value, deadline)
-    if (this.knows.find(key).length === 0 && !announcer.isHeard('set') && !announcer.isWanted('set', key)) return
+    const knows = this.knows.find(key)
+    if (knows.length === 0 && !announcer.isHeard('set') && !announcer.isWanted('set', key)) return
     const decoded = state.decode(peer, value, stampBytes)
-    if (decoded !== undecodable) this.set(peer, key, decoded, state.unixTime(deadline))
+    if (decoded !== undecodable) this.set(peer, key, decoded, state.unixTime(deadline), knows)
   }
 
   #deliverEvent(peer: string, event: string, value: Uint8Array): void {

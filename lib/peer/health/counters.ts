@@ -45,7 +45,18 @@ export class Counters {
   }
 
   notices(batch: readonly Notice[]): void {
-    for (const notice of batch) this.#count(notice)
+    // Long runs of keys have one owner.
+    let owner: string | undefined
+    let knownSince = Infinity
+    for (const notice of batch) {
+      if (notice.kind !== 'set') {
+        this.#count(notice)
+        owner = undefined
+      } else if (userKey(notice.key) !== undefined) {
+        if (notice.peer !== owner) knownSince = this.#knownSince.get((owner = notice.peer)) ?? Infinity
+        this.#arrived(notice.value, knownSince)
+      }
+    }
   }
 
   /** Own name. */
@@ -101,9 +112,6 @@ export class Counters {
   #count(notice: Notice): void {
     if ('key' in notice && userKey(notice.key) === undefined) return
     switch (notice.kind) {
-      case 'set':
-        this.heard.set++
-        return this.#arrived(notice.peer, notice.value)
       case 'delete':
       case 'expired':
         this.heard[notice.kind]++
@@ -138,9 +146,10 @@ export class Counters {
     }
   }
 
-  #arrived(peer: string, value: Uint8Array): void {
+  #arrived(value: Uint8Array, knownSince: number): void {
+    this.heard.set++
     const at = setAt(value) ?? -Infinity
-    if (at < (this.#knownSince.get(peer) ?? Infinity)) return
+    if (at < knownSince) return
     this.delays.add(Math.max(0, this.#parts.clock.wall() - at) / 1_000)
   }
 }

@@ -1,14 +1,13 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { Column } from '../../../lib/gossip/state/columns.js'
+import { Column, FloatColumn } from '../../../lib/gossip/state/columns.js'
 import { tune } from '../../fixtures/checks.js'
 import { holds } from '../../fixtures/holds.js'
 
 t.test('a column keeps every cell that is set, wherever its memory ended', async (t) => {
   tune(t, true, { pageBits: 4 })
-  for (const cells of [new Uint32Array(0), new Uint32Array(8), new Float64Array(1)]) {
-    const column = new Column(cells)
+  for (const column of [new Column(0), new Column(8), new Column(40), new FloatColumn(0), new FloatColumn(40)]) {
     const indexes = [...Array.from({ length: 200 }, (_, i) => i), 5_000]
     for (const index of indexes) column.set(index, index + 1)
     t.strictSame(
@@ -20,11 +19,14 @@ t.test('a column keeps every cell that is set, wherever its memory ended', async
 })
 
 t.test('a column refuses the index of a row that was not found', async (t) => {
-  for (const index of [-1, NaN]) t.throws(() => new Column(new Uint32Array(8)).set(index, 1), /broken invariant/)
+  for (const index of [-1, NaN]) {
+    for (const Type of [Column, FloatColumn]) t.throws(() => new Type(8).set(index, 1), /broken invariant/)
+  }
 })
 
 t.test('a column keeps its type and grows again after it has freed memory', async (t) => {
-  const column = new Column(Float64Array.of(0.5, 1, 2, 3, 4.5, 5))
+  const column = new FloatColumn(6)
+  for (const [index, value] of [0.5, 1, 2, 3, 4.5, 5].entries()) column.set(index, value)
   const cells = (): number[] => [0, 1, 2, 3, 4].map((index) => column.at(index))
   column.copyRow(2, 1, 2)
   column.truncate(4)
@@ -39,7 +41,7 @@ t.test('a column is an array without an end, across the borders of its pages', a
   const step = fc.tuple(fc.constantFrom('set', 'set', 'add', 'truncate'), fc.nat(19), fc.integer({ min: 1, max: 9 }))
   holds(
     fc.property(fc.nat(11), fc.array(step, { size: 'medium' }), (firstLength, steps) => {
-      const [column, model] = [new Column(new Uint32Array(firstLength)), Array.from({ length: 24 }, () => 0)]
+      const [column, model] = [new Column(firstLength), Array.from({ length: 24 }, () => 0)]
       for (const [what, index, value] of steps) {
         column[what](index, value)
         if (what === 'truncate') model.fill(0, index)
@@ -55,13 +57,13 @@ t.test('a column is an array without an end, across the borders of its pages', a
 
 t.test('a large column never asks for more than a page of memory at once', async (t) => {
   const lengths: number[] = []
-  class Cells extends Uint32Array {
-    constructor(length: number) {
-      super(length)
+  class Watched extends Column {
+    protected override newPage(length: number): Uint32Array {
       lengths.push(length)
+      return super.newPage(length)
     }
   }
-  const column = new Column(new Cells(8))
+  const column = new Watched(8)
   for (let index = 0; index < 500_000; index++) column.set(index, 1)
   t.equal(Math.max(...lengths), 65_536)
 })

@@ -92,7 +92,7 @@ t.test('keys that cross the borders of pages stay whole, also when they move', a
       index.check()
       assert.deepEqual(Array.from(index.rows(), written), kept)
       assert.deepEqual(
-        index.rowsWith('ab').map((row) => index.keyAt(row)),
+        [...index.rows()].filter((row) => index.hasPrefix(row, 'ab')).map((row) => index.keyAt(row)),
         kept.filter((key) => key.startsWith('ab')),
       )
     }),

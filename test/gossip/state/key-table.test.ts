@@ -43,8 +43,7 @@ class Model {
   }
 
   check(after: number, now: number): void {
-    const all: Entry[] = []
-    this.table.forEach((entry) => all.push(entry))
+    const all = this.table.keys(-Infinity, '').map((key) => this.table.get(key) as Entry)
     assert.deepEqual(all.map(fieldsOf), [...this.map.values()])
     assert.ok(all.every(({ deadline }) => deadline > now - 16))
     const log = [...this.map.values()].sort((a, b) => a.version - b.version)
@@ -57,6 +56,9 @@ class Model {
       if (each.version > Math.max(after, this.resyncedAt)) assert.deepEqual(fieldsOf(next() as Entry), each)
     }
     assert.equal(next(), undefined)
+    const first = this.table.after(after, 'bytes')()
+    const key = first?.keyPage && textOf(first.keyPage.subarray(first.keyStart, first.keyEnd))
+    assert.equal(key, this.table.after(after)()?.key)
   }
 }
 
