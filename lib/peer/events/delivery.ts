@@ -84,7 +84,8 @@ export class Delivery {
   }
 
   #hasNoKeyHandler(): boolean {
-    return this.knows.isEmpty && this.beliefs.isEmpty && !this.#parts.announcer.isWanted('set')
+    const { announcer } = this.#parts
+    return this.knows.isEmpty && this.beliefs.isEmpty && !announcer.isHeard('set') && !announcer.isWanted('set')
   }
 
   /** Reports a key of another peer. */

@@ -1,5 +1,6 @@
 import t from 'tap'
-import type { HearHandler, Telepathine } from '../../../lib/index.js'
+import { type HearHandler, Telepathine } from '../../../lib/index.js'
+import { until } from '../../fixtures/until.js'
 import { World } from '../../fixtures/world.js'
 
 t.test('hear and hearOnce pass the name of the event, which stays right after an await', async (t) => {
@@ -14,4 +15,18 @@ t.test('hear and hearOnce pass the name of the event, which stays right after an
   await world.run(50)
   t.strictSame(names, ['order:new', 'order:new', 'order:paid'])
   await world.stop()
+})
+
+t.test('a handler that another one adds gets the later keys of the same message', async (t) => {
+  const [a, b] = [new Telepathine(0), new Telepathine(0)]
+  t.teardown(() => Promise.all([a.stop(), b.stop()]))
+  b.addPeer((await a.start().ready()).name)
+  await b.start().joined()
+  const keys: string[] = []
+  b.hear('now', () => void b.know('*', (_peer, _value, key) => void keys.push(key)))
+  a.set('before', 1)
+  a.say('now', null)
+  a.set('after', 2)
+  await until(() => b.getRemote(a.name, 'after') === 2 && keys.length > 0)
+  t.strictSame(keys, ['after'])
 })
