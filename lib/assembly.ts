@@ -3,6 +3,7 @@ import { refuse } from './common/arguments.js'
 import { createDebug } from './common/debug.js'
 import type { Random } from './common/pure/random.js'
 import { systemClock, type Clock } from './common/time/clock.js'
+import { Pulse } from './common/time/pulse.js'
 import { hearProcess, Reporter } from './common/warnings.js'
 import { channels } from './diagnostics.js'
 import { Gossip } from './gossip/gossip.js'
@@ -72,6 +73,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   #http: HTTPService | undefined
   #stopHearing: (() => void) | undefined
   #name: string
+  readonly #pulse: Pulse
   #port: number
 
   constructor(
@@ -87,8 +89,9 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     this.#name = formatAddress(settings.address, port)
     this.#server = settings.server && UserServer.of(settings.server)
     const clock = (this.clock = settings.clock ?? systemClock)
+    const pulse = (this.#pulse = new Pulse(clock))
     const random = (this.random = settings.random ?? systemRandom())
-    const transport = settings.transport ?? new SocketTransport()
+    const transport = settings.transport ?? new SocketTransport({}, Date.now, clock === systemClock ? pulse : undefined)
     const gossip = (this.gossip = createGossip(settings, random))
     const seeds = (): string[] => this.host.seeds()
     const rejected = (from: string, reason: string): void => this.#rejected(from, reason)
@@ -132,6 +135,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     })
     this.peerPort = new PeerPort({
       peer,
+      pulse,
       gossip,
       clock,
       random,
@@ -251,7 +255,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
       ...(http && { http: (socket, head) => (this.#http ? this.#http.accept(socket, head) : void socket.destroy()) }),
       server: this.#server,
     }
-    const machine = { gossip: this.gossip, transport, clock: this.clock, owner }
+    const machine = { gossip: this.gossip, transport, clock: this.clock, pulse: this.#pulse, owner }
     const copiesFrames = this.settings.transport !== undefined
     return new Host({ ...machine, copiesFrames, address, bind, findsAddress, addressMap, security, snapshot })
   }
@@ -264,6 +268,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
       gossip,
       transport,
       clock,
+      pulse: this.#pulse,
       problems: peerPort.problems,
       seeds: () => this.host.seeds(),
       advertise: (name, value) => peerPort.advertise(name, value),

@@ -5,6 +5,7 @@ import { createDebug } from '../common/debug.js'
 import { channels } from '../diagnostics.js'
 import type { Notice, Send } from '../gossip/effects.js'
 import { TelepathineError } from '../common/errors.js'
+import type { Pulse } from '../common/time/pulse.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { functionSeed } from '../gossip/joining/seeds.js'
 import { isGossip, kindName } from '../gossip/wire/message.js'
@@ -29,6 +30,8 @@ export interface HostParts {
   /** Whether frames are copied, as the transport is not known to leave their memory to the receiver. */
   readonly copiesFrames: boolean
   readonly clock: Clock
+  /** Gets a beat after each tick. */
+  readonly pulse?: Pulse
   readonly owner: HostHandlers
   readonly address: string
   readonly bind: string
@@ -322,8 +325,10 @@ export class Host {
     if (!this.#running) return
     this.#cancelSoon ??= this.#parts.clock.soon(() => {
       this.#cancelSoon = undefined
-      this.#parts.gossip.tick(this.#parts.clock.now())
+      const now = this.#parts.clock.now()
+      this.#parts.gossip.tick(now)
       this.#perform()
+      this.#parts.pulse?.beat(now)
     })
   }
 

@@ -2,6 +2,8 @@ import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server } from 'node:net'
 import { codeOf } from '../common/thrown.js'
+import { systemClock } from '../common/time/clock.js'
+import { Pulse } from '../common/time/pulse.js'
 import { TelepathineError } from '../common/errors.js'
 import { familyOf, formatAddress, parseHost } from './address/address.js'
 import { CertificateAuthenticator } from './auth/certificate-authenticator.js'
@@ -43,6 +45,7 @@ const portTries = 1_024
 export class SocketTransport implements Transport {
   readonly #limits: SocketLimits
   readonly #wall: () => number
+  readonly #pulse: Pulse
   #traffic: Traffic = noTraffic()
   #addresses: AddressBook | undefined
   #pool: ConnectionPool | undefined
@@ -52,8 +55,12 @@ export class SocketTransport implements Transport {
   #opening: Promise<{ host: string; port: number }> | undefined
   #closing: Promise<void> | undefined
 
-  /** @param wall returns unix time in ms, for the replay protection of datagrams */
-  constructor(limits: Partial<SocketLimits> = {}, wall: () => number = Date.now) {
+  /**
+   * @param wall returns unix time in ms, for the replay protection of datagrams
+   * @param pulse that of the peer, if it has the system's clock
+   */
+  constructor(limits: Partial<SocketLimits> = {}, wall: () => number = Date.now, pulse = new Pulse(systemClock)) {
+    this.#pulse = pulse
     this.#limits = { ...defaultLimits, ...limits }
     this.#wall = wall
   }
@@ -181,6 +188,7 @@ export class SocketTransport implements Transport {
           limits,
           traffic,
           handlers,
+          pulse: this.#pulse,
         })
         server.on('connection', (socket) => pool.accept(socket))
         server.on('error', (error) => handlers.error(error))

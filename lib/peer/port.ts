@@ -5,6 +5,7 @@ import { TelepathineError } from '../common/errors.js'
 import type { Gossip } from '../gossip/gossip.js'
 import type { Random } from '../common/pure/random.js'
 import type { Clock } from '../common/time/clock.js'
+import type { Pulse } from '../common/time/pulse.js'
 import type { Reporter } from '../common/warnings.js'
 import { systemKey, userKey } from './names.js'
 import { defaultLimits } from '../net/limits.js'
@@ -73,6 +74,7 @@ export interface PortParts {
   readonly peer: PeerActions
   readonly gossip: Gossip
   readonly clock: Clock
+  readonly pulse: Pulse
   readonly random: Random
   readonly isReal: boolean
   readonly bind: string
@@ -125,6 +127,8 @@ export function portOf(peer: unknown): PeerPort {
 export class PeerPort {
   readonly peer: PeerActions
   readonly clock: Clock
+  /** For periodic checks that need not wake an idle process. */
+  readonly pulse: Pulse
   readonly random: Random
   /** Whether the clock is the machine's own, so that figures of the machine may show. */
   readonly isReal: boolean
@@ -153,6 +157,7 @@ export class PeerPort {
     this.#parts = parts
     this.peer = parts.peer
     this.clock = parts.clock
+    this.pulse = parts.pulse
     this.random = parts.random
     this.isReal = parts.isReal
     this.bind = parts.bind

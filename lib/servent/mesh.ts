@@ -93,7 +93,7 @@ export class ServentMesh {
         close: () => handlers.stopped(),
       }),
     )
-    this.stalls = new StallWatch(this.#port.clock)
+    this.stalls = new StallWatch(this.#port.pulse)
     this.joinWait = new JoinWait(this.#port, () => this.#isDiscovering())
   }
 

@@ -1,6 +1,7 @@
 import type { Clock } from './clock.js'
+import type { Pulse } from './pulse.js'
 
-const tickMs = 250
+const tickMs = 500
 /** Other peers declare a process dead after about two seconds of silence, and close their connections to it. */
 const stallMs = 1_750
 /** Recovery counts timers, not time: the process reads its input between any two of them. */
@@ -12,6 +13,7 @@ const recoveryTickMs = 10
  * written to them are lost. Senders wait for {@link StallWatch.recovery} first.
  */
 export class StallWatch {
+  readonly #pulse: Pulse
   readonly #clock: Clock
   /** Infinity while the watch is stopped. */
   #tickedAt = Infinity
@@ -20,8 +22,9 @@ export class StallWatch {
   #recovered: (() => void) | undefined
   #cancelTimer: (() => void) | undefined
 
-  constructor(clock: Clock) {
-    this.#clock = clock
+  constructor(pulse: Pulse) {
+    this.#pulse = pulse
+    this.#clock = pulse.clock
   }
 
   start(): void {
@@ -48,10 +51,12 @@ export class StallWatch {
   #schedule(): void {
     this.#cancelTimer?.()
     this.#tickedAt = this.#clock.now()
-    this.#cancelTimer = this.#clock.after(this.#recovery === undefined ? tickMs : recoveryTickMs, () => {
+    const tick = (): void => {
       if (this.recovery() !== undefined && --this.#ticksLeft === 0) this.#endRecovery()
       this.#schedule()
-    })
+    }
+    this.#cancelTimer =
+      this.#recovery === undefined ? this.#pulse.after(tickMs, tick) : this.#clock.after(recoveryTickMs, tick)
   }
 
   #endRecovery(): void {

@@ -121,7 +121,7 @@ export class Mapper {
       advertised: () => this.#agentsChanged(),
       timedOut: ({ identity }) => this.#notify('timeout', identity) !== false,
     })
-    this.#stalls = new StallWatch(clock)
+    this.#stalls = new StallWatch(this.#port.pulse)
     this.#courier = new Courier({
       clock,
       stalls: this.#stalls,

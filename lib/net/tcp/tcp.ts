@@ -3,7 +3,7 @@ import { connect, type Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { outsideRequest } from '../../common/async/context.js'
 import { deferred } from '../../common/async/wait.js'
-import { systemClock } from '../../common/time/clock.js'
+import type { Pulse } from '../../common/time/pulse.js'
 import { StallWatch } from '../../common/time/stall-watch.js'
 import { Acceptor } from './acceptor.js'
 import type { AddressBook, Destination } from '../address/address-book.js'
@@ -27,6 +27,7 @@ export interface PoolOptions {
   readonly authenticator: Authenticator | undefined
   readonly addresses: AddressBook
   readonly limits: SocketLimits
+  readonly pulse: Pulse
   readonly traffic: Traffic
   readonly handlers: TransportHandlers
 }
@@ -57,7 +58,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   /** Links to flush at the end of this turn of the event loop. */
   #scheduled: PeerLink[] = []
   readonly #sweeper: NodeJS.Timeout
-  readonly #stalls = new StallWatch(systemClock)
+  readonly #stalls: StallWatch
   readonly #input: InputLimit
   #isCheckingDead = false
   /** Resolves `close` when the last connection is gone; set once the pool closes. */
@@ -75,6 +76,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     this.#input = new InputLimit(options.limits.inputMs, () => performance.now())
     // Sweep after reading what has arrived. Otherwise a stall of this process looks like silence of the peers.
     this.#sweeper = setInterval(() => setImmediate(() => this.#sweep()), options.limits.sweepMs).unref()
+    this.#stalls = new StallWatch(options.pulse)
     this.#stalls.start()
   }
 

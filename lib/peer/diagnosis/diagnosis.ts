@@ -1,3 +1,4 @@
+import type { Pulse } from '../../common/time/pulse.js'
 import type { Notice } from '../../gossip/effects.js'
 import type { LinkDown } from '../../net/transport.js'
 import type { Problem } from '../health/problems.js'
@@ -10,6 +11,7 @@ import { SeedCheck } from './seeds.js'
 
 /** What a {@link Diagnosis} uses of its peer. */
 export interface DiagnosisParts extends CheckParts {
+  readonly pulse: Pulse
   /** See `PeerPort.advertise`. */
   advertise(name: string, value: Uint8Array | undefined): boolean
 }
@@ -98,9 +100,11 @@ export class Diagnosis {
   }
 
   #arm(): void {
-    const { clock } = this.#parts
-    this.#dueAt = clock.now() + checkMs
-    this.#cancel = clock.after(checkMs, () => this.#check())
+    const { clock, pulse } = this.#parts
+    const now = clock.now()
+    // A check that came a little early or late does not move the next: the checks count their intervals.
+    this.#dueAt = (Math.abs(now - this.#dueAt) < checkMs / 2 ? this.#dueAt : now) + checkMs
+    this.#cancel = pulse.after(this.#dueAt - now, () => this.#check())
   }
 
   #check(): void {

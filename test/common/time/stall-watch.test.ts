@@ -1,4 +1,5 @@
 import t from 'tap'
+import { Pulse } from '../../../lib/common/time/pulse.js'
 import { StallWatch } from '../../../lib/common/time/stall-watch.js'
 
 t.test('a recovery ends although the process stalls before each timer', async (t) => {
@@ -8,7 +9,7 @@ t.test('a recovery ends although the process stalls before each timer', async (t
     due = run
     return () => undefined
   }
-  const watch = new StallWatch({ now: () => now, wall: () => now, after, soon: (run) => after(0, run) })
+  const watch = new StallWatch(new Pulse({ now: () => now, wall: () => now, after, soon: (run) => after(0, run) }))
   watch.start()
   t.equal(watch.recovery(), undefined)
   now += 2_000

@@ -1,0 +1,57 @@
+import t from 'tap'
+import { Pulse } from '../../../lib/common/time/pulse.js'
+
+/** A pulse on a clock that only `pass` advances. */
+function setUp() {
+  let now = 0
+  const timers = new Set<{ at: number; run: () => void }>()
+  const after = (ms: number, run: () => void) => {
+    const timer = { at: now + ms, run }
+    timers.add(timer)
+    return () => void timers.delete(timer)
+  }
+  const pulse = new Pulse({ now: () => now, wall: () => now, after, soon: (run) => after(0, run) })
+  const seen = { ranAt: [] as number[], ownWakes: 0 }
+  const repeat = (ms: number): (() => void) => pulse.after(ms, () => (seen.ranAt.push(now), repeat(ms)))
+  const pass = (ms: number, beatEveryMs: number): void => {
+    for (const end = now + ms; now < end;) {
+      if (++now % beatEveryMs === 0) pulse.beat(now)
+      for (const timer of timers) {
+        if (timer.at > now) continue
+        timers.delete(timer)
+        seen.ownWakes++
+        timer.run()
+      }
+    }
+  }
+  return { seen, repeat, pass }
+}
+
+t.test('checks need no wake-up of their own beside heartbeats', async (t) => {
+  for (const beatEveryMs of [475, 500, 525]) {
+    const { seen, repeat, pass } = setUp()
+    repeat(1_000)
+    pass(10_500, beatEveryMs)
+    t.equal(seen.ownWakes, 0)
+    t.ok(seen.ranAt.length >= 10 && seen.ranAt.length <= 11)
+  }
+})
+
+t.test('a check runs without beats, and frequent beats do not hurry it much', async (t) => {
+  for (const [beatEveryMs, ranAt] of [
+    [Infinity, 1_280],
+    [1, 720],
+  ] as const) {
+    const { seen, repeat, pass } = setUp()
+    repeat(1_000)
+    pass(1_400, beatEveryMs)
+    t.strictSame(seen.ranAt, [ranAt])
+  }
+})
+
+t.test('a cancelled check never runs', async (t) => {
+  const { seen, repeat, pass } = setUp()
+  repeat(1_000)()
+  pass(5_000, 500)
+  t.strictSame(seen, { ranAt: [], ownWakes: 0 })
+})
