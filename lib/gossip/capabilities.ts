@@ -28,6 +28,7 @@ const additions: readonly string[] = [
   'gaps',
   'receipts',
   'tables',
+  'loads',
 ]
 
 /** What a peer accepts. One with the addition `omissions` announces those that differ from these, as `name=bytes`. */

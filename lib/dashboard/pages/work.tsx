@@ -51,7 +51,8 @@ export function Work() {
         />
         <Actions key={app} service={app} />
         <p class="hint faint">
-          Workers report at least every five seconds while they receive calls. A dash means that there is no report.
+          Workers report every few seconds while they receive calls, and less often if there are many. A dash means that
+          there is no report.
         </p>
       </Panel>
       {mirror.entities.size > 0 && <EntityPanel rows={[...mirror.entities.values()]} />}

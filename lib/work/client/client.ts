@@ -35,6 +35,9 @@ import type { PeerSessions } from '../wire/session.js'
 import type { OutcomeCounts } from '../stats.js'
 import { abandonment, publishAttempt } from '../tracing.js'
 
+/** Longest time that a call waits for probes that it has not asked for. */
+const unaskedProbeMs = 25
+
 /** Interval at which workers are asked whether they still have the calls without a deadline. */
 const verifyMs = 5_000
 
@@ -123,7 +126,7 @@ export class Client {
     this.#deadlines.add(call)
     const { policy, probe } = spec.routing
     if (typeof policy === 'object') this.#lanes.add(call, policy.key)
-    else if (probe === 0 || !this.#probe(call)) this.#begin(call)
+    else if (!(probe === 0 ? this.#probeUnasked(call) : this.#probe(call, probe))) this.#begin(call)
     return call
   }
 
@@ -356,14 +359,25 @@ export class Client {
     else this.#fail(call, call.selectorError ?? noWorker(call.spec.service, call.spec.routing))
   }
 
+  /** Probes for a call without that option, while the loads here are old; see `advert-budget.ts`. */
+  #probeUnasked(call: OutgoingCall): boolean {
+    const { budget } = this.#parts.roster
+    const now = call.spec.beganAt
+    const hasTime = call.dueAt - now >= 40 * unaskedProbeMs
+    const probes = budget.wantsProbe(now) && hasTime && call.spec.routing.policy === 'p2c'
+    if (!probes || !this.#probe(call, 2, unaskedProbeMs)) return false
+    budget.countProbe(now)
+    return true
+  }
+
   /** Probes some workers and begins the call when they have answered. Returns false when there is no choice. */
-  #probe(call: OutgoingCall): boolean {
+  #probe(call: OutgoingCall, count: number, msMax?: number): boolean {
     const {
       spec: { service, routing },
     } = call
     const { chooser } = this
     const { port, sessions } = this.#parts
-    const probed = sample(chooser.healthy(chooser.candidates(service, routing)), routing.probe, port.random)
+    const probed = sample(chooser.healthy(chooser.candidates(service, routing)), count, port.random)
     if (probed.length < 2) return false
     this.#pausing.add(call)
     call.cancelPause = this.#probes.start(
@@ -376,6 +390,7 @@ export class Client {
         if (endpoint === undefined) this.#begin(call)
         else this.#send(call, endpoint)
       },
+      msMax,
     )
     for (const { peer } of probed) sessions.open(peer).probe()
     return true

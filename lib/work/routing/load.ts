@@ -18,6 +18,7 @@ export class LoadEstimate {
   /** Recent statistics of its services; undefined when it advertises none. */
   stats: ReadonlyMap<string, ServiceStats> | undefined
   #stamp: number | undefined
+  #statusStamp = 0
   #reported = 0
   #sentSince = 0
 
@@ -30,9 +31,18 @@ export class LoadEstimate {
     this.#sentSince = 0
   }
 
+  /** The same with its own measure. Gossip can bring that later than the worker's own message. */
+  reportStatus(stamp: number, inflight: number, status: unknown): void {
+    if (stamp < this.#statusStamp) return
+    this.#statusStamp = stamp
+    this.status = status
+    this.report(stamp, inflight)
+  }
+
   /** The worker was restarted, and its stamps with it. */
   reset(): void {
     this.#stamp = undefined
+    this.#statusStamp = 0
     this.#reported = 0
     this.#sentSince = 0
   }

@@ -1,5 +1,6 @@
 import { isSystems } from '../../peer/names.js'
 import { loadAdvertName, type Offer, offerPrefix, readAdvert, readOffer } from './adverts.js'
+import { AdvertBudget } from './advert-budget.js'
 import { entitiesFromAdvert, entityServicePrefix, type EntityStats } from './entity-stats.js'
 import { Health } from './health.js'
 import { LoadEstimate } from './load.js'
@@ -80,6 +81,7 @@ const idleStats: ServiceStats = {
  * The services of all peers, as they advertise them. Bounded by the size of a peer's state and by the number of peers.
  */
 export class Roster {
+  readonly budget = new AdvertBudget(() => this.#peers.size)
   readonly #peers = new Map<string, KnownPeer>()
   /** Endpoints at live peers by service, sorted by peer. */
   readonly #live = new Map<string, readonly Endpoint[]>()
@@ -148,7 +150,7 @@ export class Roster {
   advert(peer: string, name: string, value: Uint8Array | undefined): void {
     const fields = value === undefined ? undefined : readAdvert(value)
     if (name.startsWith(offerPrefix)) this.offer(peer, name.slice(offerPrefix.length), readOffer(fields))
-    else if (name === loadAdvertName) this.#reportLoad(this.#peer(peer), fields)
+    else if (name === loadAdvertName) this.#takeLoadAdvert(peer, fields)
   }
 
   setAlive(peer: string, isAlive: boolean): void {
@@ -165,13 +167,19 @@ export class Roster {
     this.#peers.delete(peer)
   }
 
-  #reportLoad(known: KnownPeer, fields: readonly unknown[] | undefined): void {
-    const [stamp, inflight, status, stats, entities] = fields ?? []
-    const { load } = known
-    known.entities = entitiesFromAdvert(entities)
-    load.status = status
-    load.stats = statsFromAdvert(stats)
-    if (Number.isSafeInteger(stamp) && Number.isSafeInteger(inflight)) load.report(stamp as number, inflight as number)
+  /** Takes the load from the fields of an advert, which has come by gossip or from the worker itself. */
+  reportLoad(peer: string, fields: readonly unknown[] | undefined): void {
+    const [stamp, inflight, status] = fields ?? []
+    const load = this.load(peer)
+    if (!Number.isSafeInteger(stamp) || !Number.isSafeInteger(inflight)) load.status = status
+    else load.reportStatus(stamp as number, inflight as number, status)
+  }
+
+  #takeLoadAdvert(peer: string, fields: readonly unknown[] | undefined): void {
+    const known = this.#peer(peer)
+    known.load.stats = statsFromAdvert(fields?.[3])
+    known.entities = entitiesFromAdvert(fields?.[4])
+    this.reportLoad(peer, fields)
   }
 
   #peer(peer: string): KnownPeer {

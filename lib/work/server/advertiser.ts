@@ -2,6 +2,8 @@ import { outsideRequest } from '../../common/async/context.js'
 import { isSystems } from '../../peer/names.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Roster } from '../routing/roster.js'
+import { messageHeadBytes, MessageKind, newMessage } from '../wire/frame.js'
+import type { PeerSessions } from '../wire/session.js'
 import type { Server } from './server.js'
 import type { Service } from './service.js'
 import type { ServiceStats } from '../stats.js'
@@ -18,6 +20,8 @@ const loadMs = 1_000
 const changeShareMin = 0.1
 /** Time between adverts of statistics, or of changed counts of entities, when the load does not change. */
 const statsMs = 5_000
+/** Callers that get a new status while the budget holds back its advert: the busiest, then the latest. */
+const toldCallersMax = 3
 
 /** Advertises the services of this peer and its load, so that all peers know them. */
 export class Advertiser {
@@ -25,12 +29,15 @@ export class Advertiser {
   readonly #server: Server
   readonly #roster: Roster
   readonly #entities: ReadonlyMap<string, () => EntityStats>
+  readonly #sessions: Pick<PeerSessions, 'values'>
   /** The counts of entities as advertised last, joined. */
   #advertisedEntities = ''
   #status: (() => unknown) | undefined
   /** The load as advertised last; undefined before the first advert. */
   #advertised: { inflight: number; status: unknown; statusBytes: Uint8Array } | undefined
   #advertisedAt = -Infinity
+  /** The status that only some callers have got since the last advert. */
+  #toldStatus: Uint8Array | undefined
   /** Whether the last advert had statistics, so that the end of the work is advertised too. */
   #wasBusy = false
   #statsSince = 0
@@ -38,7 +45,14 @@ export class Advertiser {
   /** Adverts that the peer refused; sent with the next load. */
   readonly #unsent = new Map<string, Uint8Array | undefined>()
 
-  constructor(port: PeerPort, server: Server, roster: Roster, entities: ReadonlyMap<string, () => EntityStats>) {
+  constructor(
+    port: PeerPort,
+    server: Server,
+    roster: Roster,
+    entities: ReadonlyMap<string, () => EntityStats>,
+    sessions: Pick<PeerSessions, 'values'>,
+  ) {
+    this.#sessions = sessions
     this.#port = port
     this.#server = server
     this.#roster = roster
@@ -103,7 +117,8 @@ export class Advertiser {
 
   #startTimer(delayMs = this.#advertised === undefined ? 0 : loadMs): void {
     if (this.#cancelTimer !== undefined || !this.#port.isRunning) return
-    this.#cancelTimer = this.#port.clock.after(delayMs, () => {
+    const timers = delayMs === 0 || this.#wasBusy ? this.#port.clock : this.#port.pulse
+    this.#cancelTimer = timers.after(delayMs, () => {
       for (const [name, value] of this.#unsent) this.#send(name, value)
       this.#advertiseLoad()
       this.#cancelTimer = undefined
@@ -112,7 +127,7 @@ export class Advertiser {
     })
   }
 
-  /** Advertises the load if it has changed enough, or the statistics are due. */
+  /** Advertises the load if it has changed enough or the statistics are due, as far as the budget allows. */
   #advertiseLoad(): void {
     const { inflight } = this.#server.counts
     const status = this.#currentStatus()
@@ -127,20 +142,45 @@ export class Advertiser {
     const areStatsDue = (isBusy && !this.#wasBusy) || (hasNewStats && now - this.#advertisedAt >= statsMs)
     if (!isBusy) this.#statsSince = now
     const statusBytes = encodeLoad(0, 0, status)
-    if (!areStatsDue && !this.#hasChanged(inflight, status, statusBytes)) return
+    if (!areStatsDue && this.#toldStatus === undefined && !this.#hasChanged(inflight, status, statusBytes)) return
+    const { budget } = this.#roster
+    const last = this.#advertised
+    if (last !== undefined && !budget.allows(inflight, last.inflight, now - this.#advertisedAt, now)) {
+      if (Buffer.compare(statusBytes, this.#toldStatus ?? last.statusBytes) !== 0) this.#tell(status, statusBytes)
+      return
+    }
     const stats = isBusy ? this.#takeStats(busy, now) : noStats
     const { stamp } = this.#server.replies.load()
     const advertise = (some: ReadonlyMap<string, ServiceStats>, counts: AdvertisedEntities): boolean =>
       this.#advertise(loadAdvertName, () => encodeLoad(stamp, inflight, status, some, counts))
     // callers need the load even if the statistics of many services do not fit
     if (!advertise(stats, entities) && !((isBusy || entities.length > 0) && advertise(noStats, []))) return
+    budget.count(now)
     this.#advertisedEntities = entities.join()
     this.#advertised = { inflight, status, statusBytes }
     this.#advertisedAt = now
+    this.#toldStatus = undefined
     this.#wasBusy = isBusy
     const own = this.#roster.load(this.#port.name)
     own.stats = stats
     own.status = status
+  }
+
+  /** Replies lack the status. Without it, a caller would keep choosing a worker for a low one that has long risen. */
+  #tell(status: unknown, statusBytes: Uint8Array): void {
+    this.#roster.load(this.#port.name).status = status
+    this.#toldStatus = statusBytes
+    const callers = [...this.#sessions.values()]
+      .filter(({ incoming, repliedStamp }) => incoming.size > 0 || repliedStamp > 0)
+      .filter(
+        ({ name, isConnected }) => isConnected && name !== this.#port.name && this.#port.understands('loads', name),
+      )
+      .sort((a, b) => b.incoming.size - a.incoming.size || b.repliedStamp - a.repliedStamp)
+    const { stamp, inflight } = this.#server.replies.load()
+    const advert = encodeLoad(stamp, inflight, status)
+    const message = newMessage(MessageKind.advert, 0, advert.length)
+    message.set(advert, messageHeadBytes)
+    for (const session of callers.slice(0, toldCallersMax)) session.post(message)
   }
 
   #hasChanged(inflight: number, status: unknown, statusBytes: Uint8Array): boolean {

@@ -36,17 +36,23 @@ export class Replies {
     return { stamp: ++this.#stamp, inflight: this.#counts.inflight }
   }
 
+  #loadFor(session: PeerSession): LoadReport {
+    const load = this.load()
+    session.repliedStamp = load.stamp
+    return load
+  }
+
   answerProbe(session: PeerSession): void {
-    session.post(replyMessage(MessageKind.load, 0, this.load(), 0, 0))
+    session.post(replyMessage(MessageKind.load, 0, this.#loadFor(session), 0, 0))
   }
 
   accept({ session, serial }: IncomingCall): void {
-    session.answer(replyMessage(MessageKind.accept, serial, this.load(), 0, 0))
+    session.answer(replyMessage(MessageKind.accept, serial, this.#loadFor(session), 0, 0))
   }
 
   /** @param service empty when the caller named none that is known here */
   refuse(session: PeerSession, serial: number, why: Refusal, service = '', retryAfterMs = 0): void {
-    session.answer(refusalMessage(serial, this.load(), why, retryAfterMs))
+    session.answer(refusalMessage(serial, this.#loadFor(session), why, retryAfterMs))
     publishRefusal(this.#port.name, session.name, service, why)
   }
 
@@ -57,7 +63,7 @@ export class Replies {
       this.smallValue(call, kind, bytes, form)
       sent()
     } else {
-      const head = replyMessage(kind, serial, this.load(), replyPieces | (form << replyFormShift), 0)
+      const head = replyMessage(kind, serial, this.#loadFor(session), replyPieces | (form << replyFormShift), 0)
       const position = this.#nextPosition(call)
       const announce = (): void => (position === undefined ? session.post(head) : session.post(position, head))
       session.pieces.add(MessageKind.outputPiece, serial, bytes, sent, announce)
@@ -66,7 +72,7 @@ export class Replies {
 
   /** Posts a copy of a value of at most `pieceBytesMax`. */
   smallValue(call: IncomingCall, kind: MessageKind, bytes: BorrowedBytes, form: Form): void {
-    const message = replyMessage(kind, call.serial, this.load(), form << replyFormShift, bytes.length)
+    const message = replyMessage(kind, call.serial, this.#loadFor(call.session), form << replyFormShift, bytes.length)
     message.set(bytes, messageHeadBytes + replyHeadBytes)
     if (!call.isStream) return call.session.answer(message)
     const position = this.#nextPosition(call)

@@ -58,6 +58,8 @@ export const MessageKind = {
   load: 24,
   /** So many chunks of a stream were sent before the output that follows. */
   position: 25,
+  /** A load advert without statistics, for a peer with the addition `loads`; see `server/advertiser.ts`. */
+  advert: 26,
 } as const
 
 export type MessageKind = (typeof MessageKind)[keyof typeof MessageKind]

@@ -18,6 +18,8 @@ export class PeerSession<Outgoing extends Numbered = Numbered, Incoming extends 
   isConnected: boolean
   /** Whether a connection was lost, and no new one has come about since. */
   isInterrupted = false
+  /** The stamp of the load in the latest reply to the other peer; 0 for none. */
+  repliedStamp = 0
   /** Calls from here to the other peer. Bounded by `maxPending`. */
   readonly outgoing = new SerialTable<Outgoing>()
   /** Calls from the other peer to here. Bounded by the slots and queues of the services. */

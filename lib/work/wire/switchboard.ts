@@ -3,6 +3,7 @@ import { systemName, userKey } from '../../peer/names.js'
 import type { LinkDown } from '../../net/transport.js'
 import type { PeerObserver, PeerPort } from '../../peer/port.js'
 import { Advertiser } from '../server/advertiser.js'
+import { loadAdvertName } from '../routing/adverts.js'
 import { Client } from '../client/client.js'
 import type { DurableJobs } from '../jobs/durable.js'
 import { readFrameHead } from './frame.js'
@@ -77,7 +78,7 @@ export class Switchboard implements PeerObserver {
     this.client = new Client({ port, roster: this.roster, sessions: this.#sessions, maxPayloadBytes })
     this.client.lastSerial = lastSerial
     this.#losses = new Losses(this.#sessions, this.roster, this.client, this.server)
-    this.#adverts = new Advertiser(port, this.server, this.roster, this.entities)
+    this.#adverts = new Advertiser(port, this.server, this.roster, this.entities, this.#sessions)
     this.#unobserve = port.observe(this)
   }
 
@@ -273,6 +274,9 @@ export class Switchboard implements PeerObserver {
 
   /** Adverts are keys of the peer's log that users cannot see. */
   #advert(peer: string, key: string, value: Uint8Array | undefined): void {
-    if (userKey(key) === undefined) this.roster.advert(peer, systemName(key), value)
+    if (userKey(key) !== undefined) return
+    const name = systemName(key)
+    if (name === loadAdvertName) this.roster.budget.count(this.port.clock.now())
+    this.roster.advert(peer, name, value)
   }
 }

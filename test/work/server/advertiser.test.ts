@@ -27,6 +27,8 @@ class FakePort {
     },
   }
 
+  readonly pulse = this.clock
+
   advertise(name: string): boolean {
     this.adverts.push(name)
     if (this.error !== undefined) throw this.error
@@ -47,7 +49,7 @@ class FakePort {
 function newAdvertiser() {
   const port = new FakePort()
   const server = new Server(port as unknown as PeerPort, { maxPayloadBytes: 1e6, maxHeldBytes: 1e6, stacks: false })
-  const adverts = new Advertiser(port as unknown as PeerPort, server, new Roster(() => undefined), new Map())
+  const adverts = new Advertiser(port as unknown as PeerPort, server, new Roster(() => undefined), new Map(), new Map())
   const service = new Service('double', (n: number) => 2 * n, serviceSettings({}))
   server.services.set(service.name, service)
   return { port, adverts, service }

@@ -1,0 +1,47 @@
+import t from 'tap'
+import { AdvertBudget } from '../../../lib/work/routing/advert-budget.js'
+
+/** Each worker has news in each second. Returns how many adverts each could send in the second minute. */
+function advertsOf(workers: number, foreignPerSecond = 0): number[] {
+  const budget = new AdvertBudget(() => workers)
+  const all = Array.from({ length: workers }, () => ({ at: 0, count: 0 }))
+  for (let second = 1; second <= 240; second++) {
+    for (let i = 0; i < foreignPerSecond; i++) budget.count(second * 1_000)
+    for (const [i, worker] of all.entries()) {
+      const now = (second + i / workers) * 1_000
+      if (!budget.allows(2, 1, now - worker.at, now)) continue
+      budget.count(now)
+      worker.at = now
+      if (second > 120) worker.count++
+    }
+  }
+  return all.map(({ count }) => count)
+}
+
+t.test('five workers advertise each second', async (t) => {
+  t.strictSame(advertsOf(5), [120, 120, 120, 120, 120])
+})
+
+t.test('any number of workers shares five adverts a second, and each has its turn', async (t) => {
+  for (const workers of [10, 100, 300]) {
+    const counts = advertsOf(workers)
+    t.ok(counts.reduce((sum, count) => sum + count) <= 5.5 * 120)
+    t.ok(Math.min(...counts) >= Math.floor((0.8 * 5 * 120) / workers))
+  }
+})
+
+t.test('workers that keep to no budget do not silence the others', async (t) => {
+  t.ok(Math.min(...advertsOf(100, 50)) >= 1)
+})
+
+t.test('a large change goes first, and calls probe only while adverts are held back', async (t) => {
+  const budget = new AdvertBudget(() => 100)
+  t.notOk(budget.wantsProbe(0))
+  for (let i = 0; i < 40; i++) budget.count(0)
+  t.strictSame([budget.allows(1, 0, 1_000, 0), budget.allows(4, 0, 1_000, 0)], [false, true])
+  let probes = 0
+  for (; budget.wantsProbe(0); probes++) budget.countProbe(0)
+  t.equal(probes, 4)
+  t.ok(budget.wantsProbe(1_000))
+  t.notOk(budget.wantsProbe(10_000))
+})
