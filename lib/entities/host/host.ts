@@ -332,6 +332,7 @@ export class EntityHost {
   #offer(name: string, handler: Handler, tags: string[] = []): LocalService {
     const service: LocalService = new Service(name, handler, serviceSettings({ concurrency: 1_000_000, tags }))
     service.isOfLayer = true
+    service.sheds = false
     this.#board.offer(service)
     return service
   }

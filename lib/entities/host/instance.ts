@@ -32,8 +32,9 @@ export class Instance implements Idler {
   #isOpen = false
   /** The turn that has the entity, also while a state is loaded for it. */
   #holder: Turn | undefined
-  /** The waiting turns, oldest first, and by method what is known of their chances. Both end with the backlog. */
+  /** The waiting turns, oldest first. */
   #line: Map<Turn, Admit> | undefined
+  /** By method, while its calls expire. */
   #shedders: Map<Turn['act'], Shedder> | undefined
   /** Undefined until the entity has opened. */
   #usedAt: number | undefined
@@ -67,6 +68,8 @@ export class Instance implements Idler {
   /** Runs a turn after the earlier ones. Undefined means that it was not begun, because the shard closes. */
   call(turn: Turn): Outcome | Promise<Outcome | undefined> {
     if (this.#holder !== undefined) return this.#refusal(turn) ?? this.#callInLine(turn)
+    // it may have waited for a blocked event loop
+    if (this.#isHopeless(turn, turn.beganAt)) return this.#shed()
     this.#holder = turn
     return this.#take(turn)
   }
@@ -152,18 +155,24 @@ export class Instance implements Idler {
   /** Passes the entity on. The outcome waits until the state that the turn has seen is stored. */
   #leave(turn: Turn, outcome: Outcome): Outcome | Promise<Outcome> {
     const stored = turn.isFinished ? (this.#state as State).whenStored(outcome) : outcome
-    if (turn.isFinished && this.#line !== undefined) this.#measure(turn)
+    if (turn.isFinished) this.#measure(turn)
     this.#passOn()
     return stored instanceof Promise ? stored.finally(() => this.#used()) : stored
   }
 
   #measure(turn: Turn): void {
-    const now = this.#home.host.clock.now()
-    const hasFailed = turn.isAborted || turn.hasThrown
-    if (Shedder.hasExpired(turn, hasFailed, now) && this.#shedders?.has(turn.act) !== true) {
-      ;(this.#shedders ??= new Map()).set(turn.act, new Shedder())
-    }
-    this.#shedders?.get(turn.act)?.ended(turn, hasFailed, now)
+    const how = turn.isAborted ? 'aborted' : turn.hasThrown ? 'threw' : 'returned'
+    const shedder = Shedder.after(this.#shedders?.get(turn.act), turn, how, this.#home.host.clock.now())
+    if (shedder === undefined) this.#shedders?.delete(turn.act)
+    else (this.#shedders ??= new Map()).set(turn.act, shedder)
+  }
+
+  #isHopeless(turn: Turn, now: number): boolean {
+    return this.#shedders?.get(turn.act)?.isHopeless(turn, now) === true
+  }
+
+  #shed(): Reply {
+    return refused('ERR_TIMEOUT', `the call waited too long for its deadline at ${this.#label}, and was not begun`)
   }
 
   #passOn(): void {
@@ -174,15 +183,15 @@ export class Instance implements Idler {
     if (this.#line !== undefined) {
       const now = clock.now()
       for (const [turn, admit] of this.#line) {
-        if (turn.dueAt > now && this.#shedders?.get(turn.act)?.isHopeless(turn.dueAt, now) !== true) {
+        if (turn.dueAt > now && !this.#isHopeless(turn, now)) {
           this.#holder = turn
           turn.beganAt = now
           return admit(true)
         }
-        admit(refused('ERR_TIMEOUT', `the call waited too long for its deadline at ${this.#label}, and was not begun`))
+        admit(this.#shed())
       }
     }
-    this.#holder = this.#line = this.#shedders = undefined
+    this.#holder = this.#line = undefined
     if (this.#state === undefined) void this.#close()
     else this.#used()
   }

@@ -7,8 +7,6 @@ import type { IncomingCall, LocalService } from './incoming.js'
 import type { PushReports } from './push-reports.js'
 import { timeoutMsDefault } from '../options.js'
 import type { Replies } from './replies.js'
-import { JobTurn } from './service.js'
-import { Shedder } from './shedder.js'
 
 /** Counters of the calls to this peer, and current numbers. */
 export interface ServerCounts {
@@ -137,22 +135,12 @@ export class ActiveCalls {
     if (call.isOver && service.calls.delete(call) && service.calls.size === 0) service.onEmpty()
   }
 
-  /** A handler has finished. Refuses the next calls of its service if they would only expire while they run. */
-  shed(call: IncomingCall, hasFailed: boolean): void {
-    const { service } = call
-    const now = call.beganAt + call.tookMs
-    // a stream may be meant to last until its deadline
-    if (!call.isStream) {
-      if (Shedder.hasExpired(call, hasFailed, now)) service.shedder ??= new Shedder()
-      service.shedder?.ended(call, hasFailed, now)
-    }
-    if (service.shedder === undefined) return
-    for (const next of service.slots.queue) {
-      if (next instanceof JobTurn || next.isPush || next.isStream || next.hasFollowers) break
-      if (!service.shedder.isHopeless(next.dueAt, now)) break
-      this.#expire(next)
-    }
-    if (service.slots.waiting === 0) service.shedder = undefined
+  /** Refuses a request that is about to begin, if it would only expire while it runs. Returns whether it has. */
+  shed(call: IncomingCall, now: number): boolean {
+    const isHopeless = now >= call.dueAt || call.service.shedder?.isHopeless(call, now) === true
+    if (!isHopeless || call.isPush || call.isStream || call.hasFollowers) return false
+    this.#expire(call)
+    return true
   }
 
   /** The caller notices by its own clock that the deadline has passed. */

@@ -29,11 +29,6 @@ export class AdmissionQueue<T> {
     return this.#queue.size
   }
 
-  /** The waiting items, the oldest first. */
-  get queue(): Iterable<T> {
-    return this.#queue
-  }
-
   get isEmpty(): boolean {
     return this.running === 0 && this.#queue.size === 0
   }

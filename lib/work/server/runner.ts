@@ -17,6 +17,7 @@ import type { PushReports } from './push-reports.js'
 import { emitSource, type Source, sourceOf, warnOfLastChunk } from './sources.js'
 import { StartQueue } from './start-queue.js'
 import { JobTurn } from './service.js'
+import { Shedder } from './shedder.js'
 import type { OutcomeCounts } from '../stats.js'
 import { callKind, ServeTrace } from '../tracing.js'
 import { isInvalidInput } from './validation.js'
@@ -94,7 +95,7 @@ export class HandlerRunner {
   #run(call: IncomingCall, now: number): void {
     const { port, counts, calls } = this.#parts
     // it has ended during a pause
-    if (call.state !== 'starting') return
+    if (call.state !== 'starting' || calls.shed(call, now)) return
     const {
       service,
       session: { name: caller },
@@ -204,8 +205,11 @@ export class HandlerRunner {
     call.tookMs = port.clock.now() - call.beganAt
     service.stats.finished(call.tookMs, code !== undefined)
     this.outcomes?.add(service.name, code, call.tookMs)
-    if (service.slots.waiting > 0) this.#parts.calls.shed(call, call.isOver || code !== undefined)
-    else service.shedder = undefined
+    // a stream may be meant to last until its deadline
+    if (service.sheds && !call.isStream) {
+      const how = call.isOver ? 'aborted' : code === undefined ? 'returned' : 'threw'
+      service.shedder = Shedder.after(service.shedder, call, how, call.beganAt + call.tookMs)
+    }
     call.trace?.ended(thrown)
     if (code === undefined) return
     const push = [call, ...(call.followers ?? [])].find(({ isPush }) => isPush)

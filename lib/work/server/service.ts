@@ -21,7 +21,8 @@ export class Service<C extends Indexed = Indexed> {
   readonly settings: ServiceSettings
   /** Shared by calls and durable jobs. */
   readonly slots: AdmissionQueue<C | JobTurn>
-  /** Exists from the first call that expires while others wait, until none waits. */
+  /** False if its handler sheds calls by itself. */
+  sheds = true
   shedder: Shedder | undefined
   readonly idempotent = new IdempotencyCache<C>()
   readonly stats = new StatsWindow()

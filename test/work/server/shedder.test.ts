@@ -1,4 +1,7 @@
 import t from 'tap'
+import { defineEntity, Entities, type Entity } from '../../../lib/entities/index.js'
+import { Telepathine } from '../../../lib/index.js'
+import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { Crew, type Watched } from '../fixtures/crew.js'
 
 /** A worker whose handler takes the milliseconds that `msOf` returns. Only finished work counts. */
@@ -66,10 +69,41 @@ t.test('calls that expire together do not cost the others of their burst', async
   t.equal(successes(calls), 50)
 })
 
+t.test('two calls that hang cost no call that has most of its time left', async (t) => {
+  const { crew, call, load } = await worker(1, true, (ms) => ms)
+  for (const timeout of [1_000, 2_000]) call(90_000, timeout)
+  await crew.sim.run(1_800)
+  const calls = Array.from({ length: 100 }, () => call(1, 2_000))
+  await crew.sim.run(1_000)
+  t.equal(successes([...calls, ...(await load(1, 100))]), 101)
+})
+
 t.test('a call with more time than the expired ones ever had is not shed', async (t) => {
   const { crew, call, load } = await worker(1, false, (ms) => ms)
   await load(100, 25, 1_100)
   const patient = [call(10, 4_000), call(10, 0)]
   await crew.sim.run(4_000)
   t.equal(successes(patient), 2)
+})
+
+t.test('a backlog behind code that blocks the event loop is shed, for a service and for an entity', async (t) => {
+  const peer = await new Telepathine(0).start().joined()
+  t.teardown(() => peer.stop())
+  const work = new Dispatcher(peer, { queue: await openQueue('memory:') })
+  let runs = 0
+  const blockUntil = (deadline = 0): void => {
+    runs++
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Math.max(0, deadline + 2 - Date.now()))
+  }
+  work.serve('block', (_, call) => blockUntil(call.deadline), { concurrency: 100 })
+  const methods = { block: ({ call }: Entity) => blockUntil(call?.deadline) }
+  const entities = new Entities(work, defineEntity('blocker', { methods }), { leaseMS: 60_000 })
+  const viaService = (timeout: number) => work.request('block', undefined, { timeout })
+  for (const call of [viaService, (timeout: number) => entities.get('a', { timeout }).block()]) {
+    await call(0)
+    runs = 0
+    await Promise.allSettled(Array.from({ length: 20 }, (_, at) => call(400 + 10 * at)))
+    await call(0)
+    t.ok(runs < 8, `${runs} of 21 calls have run`)
+  }
 })
