@@ -2,11 +2,10 @@ import t from 'tap'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import { openQueue, Queue } from '../../../lib/work/index.js'
 import { contract } from '../fixtures/contract.js'
-import { controlContract } from '../fixtures/control-contract.js'
+import { controlContract, type ForgetfulQueue } from '../fixtures/control-contract.js'
 import { lockContract } from '../fixtures/lock-contract.js'
 import { noPgbouncer, noPostgres, password, serverBy, sql } from '../fixtures/postgres.js'
 import { valueContract } from '../fixtures/value-contract.js'
-import type { TestQueue } from '../fixtures/workshop.js'
 import { earlier } from './fixtures/engines.js'
 
 /**
@@ -28,7 +27,7 @@ t.test('a queue on PostgreSQL', { skip }, async (t) => {
   const url = variant === 'old-schema' ? server.url.replace('//telepathine:', '//plain:') : server.url
   await sql(server.url, `create role plain login password '${password}'`)
   let queues = 0
-  const newQueue = async (keepMs = 3_600_000): Promise<TestQueue> => {
+  const newQueue = async (keepMs = 3_600_000): Promise<ForgetfulQueue> => {
     const name = `q-${++queues}`
     if (released !== undefined) {
       const text = released.schemaSql(name)
@@ -39,12 +38,15 @@ t.test('a queue on PostgreSQL', { skip }, async (t) => {
     return {
       open: route === 'postgres' ? openHere : () => openQueue(url, { name, keep: keepMs }),
       remove: async () => undefined,
+      forget: async (token) => {
+        await sql(server.url, `update "telepathine_${name}".jobs set due = 0 where token = $1`, [token])
+      },
     }
   }
   const traits = { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }
   t.jobs = 4
   t.test('does durable work', (t) => contract(t, newQueue, traits))
-  t.test('controls jobs', (t) => controlContract(t, () => newQueue(1_000)))
+  t.test('controls jobs', (t) => controlContract(t, newQueue))
   t.test('has locks', async (t) => lockContract(t, (await newQueue()).open))
   t.test('has values', async (t) => valueContract(t, (await newQueue()).open))
 })

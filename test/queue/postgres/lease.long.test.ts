@@ -13,15 +13,17 @@ t.test('a lease', { skip: noPostgres ?? false }, async (t) => {
   t.test('is renewed while a step waits for a row, and so is that of an entity', async (t) => {
     const schema = new TestSchema(server.url)
     const { engine } = await schema.open(t)
-    const client = await schema.connect()
-    t.teardown(() => client.end())
+    // the step waits for 3 s at most, so no connection is opened meanwhile
+    const [client, admin] = [await schema.connect(), await schema.connect()]
+    const ask = async (text: string) => (await admin.query<{ expires: string }>(schema.expand(text))).rows
+    t.teardown(() => Promise.all([client.end(), admin.end()]))
     await client.query(schema.expand(`begin; select from @.counters where name = 'lock token' for update`))
     let ended = 0
     const request = { name: 'l', signal: new AbortController().signal, lost: () => undefined }
     const stuck = engine.locks.lock(request).finally(() => ended++)
     const waiting = `select from pg_stat_activity where wait_event_type = 'Lock' and strpos(query, '@"') > 0`
-    await until(async () => (await schema.sql(waiting)).length === 1)
-    const expiry = async () => (await schema.sql<{ expires: string }>('select expires from @.processes'))[0]?.expires
+    await until(async () => (await ask(waiting)).length === 1)
+    const expiry = async () => (await ask('select expires from @.processes'))[0]?.expires
     const before = Number(await expiry())
     await engine.directory.announce('peer')
     t.ok(await engine.values.replace('entities/t/leases', 'id', 0, success))
