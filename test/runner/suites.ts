@@ -22,6 +22,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   postgres: [
     'test/cluster/postgres.deep.',
     'test/cluster/entities.deep.',
+    'test/cluster/stores.deep.',
     'test/cluster/postgres-upgrade.',
     'test/queue/postgres/transactions.deep.',
   ],

@@ -8,6 +8,7 @@ export interface Operation {
   readonly to: number
   /** For one that may never have happened: when it no longer can. */
   readonly until?: number
+  /** NaN for a write that replaces any value. */
   readonly found: number
   readonly left: number
 }
@@ -40,7 +41,7 @@ export function deadEndOf(operations: readonly Operation[]): DeadEnd | undefined
     visited.add(name)
     // the one that ends first is tried first
     for (const next of rest.toReversed()) {
-      if (next.found !== value || next.from > first.to) continue
+      if ((next.found !== value && !Number.isNaN(next.found)) || next.from > first.to) continue
       open.push(after({ value: next.left, now, rest }, [next]))
     }
   }
