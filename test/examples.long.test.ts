@@ -4,7 +4,6 @@ import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { compileFunction } from 'node:vm'
 import { crc32, deflateSync } from 'node:zlib'
-import type { Store } from 'express-rate-limit'
 import t, { type Test } from 'tap'
 import { decode, encode, shrink } from '../examples/thumbnails/png.js'
 import { defineEntity, Entities } from '../lib/entities/index.js'
@@ -400,18 +399,6 @@ interface Cache {
 }
 type CreateCache = (work: Dispatcher, name: string, compute: (key: string) => unknown, options?: object) => Cache
 
-type NewStore = new (work: Dispatcher, name: string) => Required<Store>
-
-/** A replacement for `Date` with another time. */
-function dateAt(now: () => number): object {
-  return Object.assign(
-    function (ms: number) {
-      return new Date(ms)
-    },
-    { now },
-  )
-}
-
 /** The imports of the recipes that are built on entities. */
 const imports = { defineEntity, Entities, createHash, randomUUID }
 
@@ -433,9 +420,9 @@ t.test('the cache keeps a value for its lifetime, and drops it by its key or any
 })
 
 /** Simulated peers that each run a recipe. `Date.now()` stands still, so only idleness removes a state. */
-async function simulated<T>(file: string, name: string, use: (recipe: never, work: Dispatcher) => T, hasQueue = false) {
-  const recipe = copied<never>(file, name, { ...imports, Date: dateAt(() => 0) })
-  const cluster = await Cluster.of(counter, { peers: 2, hasQueue })
+async function simulated<T>(file: string, name: string, use: (recipe: never, work: Dispatcher) => T) {
+  const recipe = copied<never>(file, name, { ...imports, Date: { now: () => 0 } })
+  const cluster = await Cluster.of(counter, { peers: 2, hasQueue: false })
   const users = cluster.members.map(({ work }) => use(recipe, work))
   await cluster.sim.run(500)
   const join = async (): Promise<void> => {
@@ -470,36 +457,6 @@ t.test('the cache computes nothing again in a deploy, and removes idle values th
   t.equal(computed, 60)
 })
 
-function newStore(ClusterStore: NewStore, work: Dispatcher): Required<Store> {
-  const store = new ClusterStore(work, 'limit')
-  void store.init({ windowMs: 10_000 } as never)
-  return store
-}
-
-async function hit(store: Required<Store>, key: string): Promise<number> {
-  return (await store.increment(key)).totalHits
-}
-
-t.test('the rate limit keeps its counts through a deploy, and removes idle clients that have moved', async (t) => {
-  const { cluster, forAll, deploy } = await simulated('ratelimit.js', 'ClusterStore', newStore)
-  await forAll(hit)
-  await deploy()
-  t.strictSame(new Set(await forAll(hit)), new Set([2]))
-  await cluster.until(cluster.members[2]!.peer.stop())
-  await cluster.sim.run(12_000)
-  t.strictSame(new Set(await forAll(hit)), new Set([1]))
-})
-
-t.test('a crash resets the counts of its process, unless there is a queue', async (t) => {
-  for (const hasQueue of [false, true]) {
-    const { cluster, forAll } = await simulated('ratelimit.js', 'ClusterStore', newStore, hasQueue)
-    await forAll(hit)
-    cluster.sim.crash(0)
-    await cluster.sim.run(1_000)
-    t.strictSame(new Set(await forAll(hit)), new Set(hasQueue ? [2] : [1, 2]))
-  }
-})
-
 t.test('the cache answers for other keys while thousands wait for a slow one', { timeout: 20_000 }, async (t) => {
   const [, work] = await member(t)
   let finish: (value: string) => void
@@ -513,55 +470,8 @@ t.test('the cache answers for other keys while thousands wait for a slow one', {
   t.strictSame(new Set(await waiting), new Set(['done']))
 })
 
-t.test('the store of the rate limit answers as the MemoryStore does, also with a window of 30 days', async (t) => {
-  const { MemoryStore } = await import('express-rate-limit')
-  const [peer, work] = await member(t)
-  const [, otherWork] = await member(t, peer)
-  let aheadMs = 0
-  const ClusterStore = copied<NewStore>('ratelimit.js', 'ClusterStore', {
-    ...imports,
-    Date: dateAt(() => Date.now() + aheadMs),
-  })
-  const [one, other] = [new ClusterStore(work, 'month'), new ClusterStore(otherWork, 'month')]
-  const memory = new MemoryStore()
-  for (const store of [one, other]) await store.init({ windowMs: 30 * 86_400_000 } as never)
-  memory.init({ windowMs: 86_400_000 } as never)
-  const steps = [
-    'get',
-    'decrement',
-    'increment',
-    'increment',
-    'get',
-    'decrement',
-    'get',
-    'decrement',
-    'decrement',
-    'increment',
-    'resetKey',
-    'get',
-    'increment',
-    'increment',
-    'increment',
-  ] as const
-  for (const key of ['127.0.0.1', '', '__proto__', 'x'.repeat(5_000), 42, undefined] as string[]) {
-    for (const [i, step] of steps.entries()) {
-      const [got, wanted] = [await (i % 2 === 0 ? one : other)[step](key), await memory[step](key)]
-      if (step === 'get' || step === 'increment') t.equal(got?.totalHits, wanted?.totalHits, `${i}: ${step}`)
-    }
-  }
-  const { resetTime } = await one.increment('anna')
-  aheadMs = 29 * 86_400_000
-  t.strictSame(await other.increment('anna'), { totalHits: 2, resetTime })
-  aheadMs = 30 * 86_400_000
-  t.equal(await one.get('anna'), undefined)
-  t.equal((await one.increment('anna')).totalHits, 1)
-  t.equal(one.prefix, 'month:')
-  for (const store of [one, other, memory]) await store.shutdown()
-  await t.rejects(one.increment('anna') as Promise<unknown>, { code: 'ERR_STOPPED' })
-})
-
 t.test('the rate limit counts the requests to all processes together', { timeout: 120_000 }, async (t) => {
-  const [, , urls] = await startTwo(t, 'ratelimit.js', ['express', 'express-rate-limit'])
+  const [, , urls] = await startTwo(t, 'ratelimit.js', ['express', 'express-rate-limit', 'lmdb'])
   const ask = async (i: number): Promise<{ status: number; left: number }> => {
     const { status, headers } = await fetch(urls[i % 2]!)
     return { status, left: Number(headers.get('x-ratelimit-remaining')) }
