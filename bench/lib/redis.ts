@@ -10,6 +10,7 @@ export interface Redis {
   set(key: string, value: string, ...options: (string | number)[]): Promise<string | null>
   eval(script: string, keys: number, ...args: string[]): Promise<unknown>
   get(key: string): Promise<string | null>
+  incr(key: string): Promise<number>
   info(section: string): Promise<string>
   ping(): Promise<unknown>
 }

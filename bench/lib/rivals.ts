@@ -70,6 +70,11 @@ export const rivals = {
     packages: ['graphile-worker'],
     how: 'the settings of its page on performance: 24 jobs at a time, a local queue of 500, and batched completions',
   },
+  keyvPostgres: {
+    title: '@keyv/postgres',
+    packages: ['@keyv/postgres', 'keyv'],
+    how: 'its default of 10 connections a process',
+  },
   ws: { title: 'ws', packages: ['ws'], how: 'no rival, but a small package that many servers load' },
   serf: {
     title: 'serf',
