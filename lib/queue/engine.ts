@@ -245,6 +245,11 @@ export interface ItemChange {
   readonly value: ItemValue | undefined
   /** The revision that the key must have, with 0 for no value. Undefined accepts each. */
   readonly revision?: number
+  /**
+   * Of a change that keeps losing: the unix time of its first try. If it loses again, the engine MAY reserve the key
+   * for its next try, and refuse other changes with a revision, unless their claim is older.
+   */
+  readonly claim?: number | undefined
 }
 
 /** A change is not done if the key has another revision, or no value to remove. `found` is what the key has then. */

@@ -22,7 +22,7 @@ export interface KeyvStore {
 }
 
 /**
- * A storage adapter for Keyv 5 and 6, and so for cache-manager. Each Keyv needs an adapter of its own. Those with
+ * A storage adapter for Keyv 5 and 6. Each Keyv needs an adapter of its own. Those with
  * different namespaces may share a store.
  *
  * ```ts

@@ -1,3 +1,4 @@
+import type { ServerResponse } from 'node:http'
 import { refuse } from '../common/arguments.js'
 import { OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
@@ -11,6 +12,8 @@ export interface SessionStoreOptions {
 }
 
 interface Session {
+  /** Only a session of express-session has this; a plain object of the user lacks it. */
+  readonly req?: { readonly res?: Partial<ServerResponse> }
   readonly cookie?: { readonly expires?: Date | string | false | null }
 }
 
@@ -18,6 +21,8 @@ type Callback<T> = (error: unknown, result?: T) => void
 
 /** The base class that express-session exports. */
 type BaseStore = new () => { createSession(request: unknown, data: unknown): Session }
+
+const outdated = new Error('another request has given the session a longer lifetime')
 
 const sessionOptions = new OptionReader<SessionStoreOptions>(['lifetimeMS'])
 
@@ -43,8 +48,9 @@ export function sessionStore<Base>(
   const texts = checkStore<string>('sessionStore', store)
   const { lifetimeMS = 86_400_000 } = sessionOptions.read(options)
   if (checkDuration('lifetimeMS', lifetimeMS, 'ERR_OPTION') === 0) throw refuse('lifetimeMS', 0, 'above 0')
-  /** Sessions that were stored, with their ids. If the store lacks one of them, it has ended. */
-  const stored = new WeakMap<Session, unknown>()
+  /** Sessions as they were loaded or saved. If the store lacks one of them, it has ended. */
+  const stored = new WeakMap<Session, { readonly id: unknown; readonly expires: string }>()
+  const remember = (data: Session, id: unknown) => stored.set(data, { id, expires: expiresOf(data) })
 
   const expiryOf = ({ cookie }: Session): number =>
     // a cookie that ends in 1970 is a common way to end a session
@@ -59,7 +65,7 @@ export function sessionStore<Base>(
   class TelepathineSessionStore extends (session.Store as unknown as BaseStore) {
     override createSession(request: { readonly sessionID?: string }, data: unknown): Session {
       const loaded = super.createSession(request, data)
-      stored.set(loaded, request.sessionID)
+      remember(loaded, request.sessionID)
       return loaded
     }
 
@@ -69,17 +75,33 @@ export function sessionStore<Base>(
 
     set(id: string, data: Session, done?: Callback<void>): void {
       answer(done, async () => {
-        const text = JSON.stringify(data)
-        if (stored.get(data) === id) await texts.update(id, (old) => old && text, expiryOf(data))
-        else await texts.set(id, text, expiryOf(data))
-        // a plain object is the user's own, who may set it again
-        if ('req' in data) stored.set(data, id)
+        const [text, expiresAt] = [JSON.stringify(data), expiryOf(data)]
+        const isStored = stored.get(data)?.id === id
+        // express-session sends the headers during the save, and a client follows a redirect when it has those
+        const response = data.req?.res
+        if (response?.writableEnded === false) response.cork?.()
+        try {
+          await (isStored ? texts.update(id, (old) => old && text, expiresAt) : texts.set(id, text, expiresAt))
+        } finally {
+          if (response?.writableEnded === false) response.uncork?.()
+        }
+        if (data.req !== undefined) remember(data, id)
       })
     }
 
     touch(id: string, data: Session, done?: Callback<void>): void {
-      const renew = (old?: string) => old && JSON.stringify({ ...(JSON.parse(old) as Session), cookie: data.cookie })
-      answer(done, async () => void (await texts.update(id, renew, expiryOf(data))))
+      const renew = (old?: string): string | undefined => {
+        if (old === undefined) return undefined
+        const present = JSON.parse(old) as Session
+        // an update that returns would set the lifetime
+        if (expiresOf(present) !== stored.get(data)?.expires && expiryOf(present) > expiryOf(data)) throw outdated
+        return JSON.stringify({ ...present, cookie: data.cookie })
+      }
+      answer(done, async () => {
+        await texts.update(id, renew, expiryOf(data)).catch((error: unknown) => {
+          if (error !== outdated) throw error
+        })
+      })
     }
 
     destroy(id: string, done?: Callback<void>): void {
@@ -103,6 +125,10 @@ export function sessionStore<Base>(
     }
   }
   return new TelepathineSessionStore() as Base
+}
+
+function expiresOf({ cookie }: Session): string {
+  return JSON.stringify(cookie?.expires ?? null)
 }
 
 /** The callback runs outside the promise, so that an error in it is not taken for one of the store. */

@@ -68,7 +68,7 @@ async function historyOf(key: string, servers: readonly WebServer[], fault: () =
   let [ids, time, seen, endAt] = [0, 0, 0, Infinity]
   const act = async (server: WebServer, kind: string): Promise<boolean> => {
     const [id, from, expected] = [++ids, ++time, seen]
-    const path = `/${kind}/${key}${kind === 'swap' ? `/${expected}` : ''}${kind === 'swap' || kind === 'set' ? `/${id}` : ''}`
+    const path = ['', kind, key, ...({ swap: [expected, id], set: [id] }[kind] ?? [])].join('/')
     const write = { id, from, found: kind === 'swap' ? expected : Number.NaN, left: kind === 'delete' ? 0 : id }
     const answer = await server.ask(path).catch(() => undefined)
     if (answer === undefined) {

@@ -1,5 +1,9 @@
+import { once } from 'node:events'
+import { get as httpGet, type IncomingMessage } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { text } from 'node:stream/consumers'
 import { promisify } from 'node:util'
-import type { Request } from 'express'
+import express, { type Request } from 'express'
 import session, { type SessionData } from 'express-session'
 import t, { type Test } from 'tap'
 import { sessionStore } from '../../lib/stores/index.js'
@@ -10,6 +14,7 @@ async function setUp(t: Test) {
   t.teardown(() => queue.close())
   const store = sessionStore(session, queue.store('s'), { lifetimeMS: 60_000 }) as Required<session.Store>
   return {
+    queue,
     store,
     get: promisify(store.get.bind(store)),
     set: promisify(store.set.bind(store)),
@@ -43,6 +48,39 @@ t.test('a session lasts as long as its cookie, and a renewal keeps its data', as
   t.ok((await leftMs('id')) > 3_000_000)
   await set('id', dataOf('anna', new Date(0)))
   t.equal(await get('id'), null)
+})
+
+t.test('a slow request does not shorten a lifetime that another one has extended', async (t) => {
+  const { store, get, set, touch, leftMs } = await setUp(t)
+  const load = async () => store.createSession({ sessionID: 'id' } as Request, (await get('id')) as SessionData)
+  await set('id', dataOf('anna', new Date(Date.now() + 60_000)))
+  const slow = await load()
+  await set('id', dataOf('anna', new Date(Date.now() + 3_600_000)))
+  await touch('id', slow)
+  t.ok((await leftMs('id')) > 60_000)
+  const shortening = await load()
+  shortening.cookie.maxAge = 60_000
+  await touch('id', shortening)
+  t.ok((await leftMs('id')) <= 60_000, 'a request may shorten it on purpose')
+})
+
+t.test('the headers of a redirect leave only when the login is stored', async (t) => {
+  const { store, queue } = await setUp(t)
+  queue.setFaults({ latencyMs: [100, 100] })
+  const app = express().use(session({ store, secret: 's', resave: false, saveUninitialized: false }))
+  let id = ''
+  app.get('/', (request, response) => {
+    id = Object.assign(request.session, { user: 'anna' }).id
+    response.redirect('/me')
+  })
+  const server = app.listen(0, '127.0.0.1')
+  t.teardown(() => server.close())
+  await once(server, 'listening')
+  const options = { host: '127.0.0.1', port: (server.address() as AddressInfo).port, agent: false }
+  const [response] = (await once(httpGet(options), 'response')) as [IncomingMessage]
+  queue.setFaults({})
+  t.match(await queue.engine.stores?.get('s', id), { revision: 1 })
+  t.match(await text(response), /Redirecting to \/me$/)
 })
 
 t.test('the store lists, counts and clears its sessions', async (t) => {

@@ -1,9 +1,14 @@
 /** The items of stores. Reads and changes that overlap share a statement. */
+import { aliveTimers } from '../../common/async/timers.js'
+import { sleep } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { EngineStores, Item, ItemRange } from '../engine.js'
-import { batched } from './calls.js'
 import type { Functions } from './database.js'
+import { batchedInTurns } from './fair-calls.js'
 import { bytesOf, type Hex, type Installed, textOf, toHex } from './wire.js'
+
+/** Pause of a change whose key is reserved for another one. */
+const reservedMs = 10
 
 /** A read, or a change. A change without bytes is a removal. */
 interface ItemRequest {
@@ -12,6 +17,7 @@ interface ItemRequest {
   readonly key: Hex
   readonly is_change?: true
   readonly revision?: number | undefined
+  readonly claim?: number | undefined
   readonly expires?: number | undefined
   readonly bytes?: Hex | undefined
 }
@@ -31,7 +37,7 @@ export function storesOf(functions: Functions, { schema, version, obstacle }: In
     const remedy = 'let its owner run the SQL that "telepathine sql" prints for this queue, and restart'
     throw new TelepathineError('ERR_QUEUE', `stores need an upgrade of the schema ${schema} (${obstacle}): ${remedy}`)
   }
-  const send = batched(async (requests: ItemRequest[]) => {
+  const send = batchedInTurns(async (requests: ItemRequest[]) => {
     requests.forEach((request, at) => (request.at = at))
     return (await call<ItemAnswer>('use_items', requests)).sort(([one], [other]) => one - other)
   })
@@ -41,25 +47,29 @@ export function storesOf(functions: Functions, { schema, version, obstacle }: In
     return { keys: keys.map(textOf), next: next === null ? undefined : textOf(next) }
   }
   const get: EngineStores['get'] = async (store, key) =>
-    itemOf(await send({ store: toHex(store), key: toHex(key) }, key.length))
+    itemOf(await send(store, { store: toHex(store), key: toHex(key) }, key.length))
 
   return {
     get,
-    change: async (store, key, { value, revision }) => {
+    change: async (store, key, { value, revision, claim }) => {
       const expires = value?.expiresAt === Infinity ? undefined : value?.expiresAt
       const answer = await send(
+        store,
         {
           store: toHex(store),
           key: toHex(key),
           is_change: true,
           revision,
+          claim,
           expires,
           bytes: value && toHex(value.bytes),
         },
         key.length + (value?.bytes.length ?? 0),
       )
       if (answer[1] === 'done') return { isDone: true }
-      return { isDone: false, found: answer[1] === 'found' ? itemOf(answer) : await get(store, key) }
+      const found = answer[1] === 'found' ? itemOf(answer) : await get(store, key)
+      if (found !== undefined && found.revision === revision) await sleep(aliveTimers, reservedMs)
+      return { isDone: false, found }
     },
     keys: (range) => page(range, false),
     clear: async (range) => (await page(range, true)).next,

@@ -1,11 +1,16 @@
 import { describe } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
+import { codeOf } from '../../common/thrown.js'
+import type { Clock } from '../../common/time/clock.js'
 import type { EngineStores, Item, ItemChange, ItemValue } from '../engine.js'
+import type { RoundLimit } from './round-limit.js'
 
 /** One commit takes no further operations after this many, or these bytes, so that the event loop stays free. */
 const sharedMax = 1_000
 const sharedBytesMax = 4 << 20
 const conflictsMax = 1_000
+/** A round that has been losing for this long claims its key: a nearer process would always be faster. */
+const claimAfterMs = 50
 
 /** `get` resolves to the value, `delete` to whether there was one, and `update` to the second result of `apply`. */
 export type Operation =
@@ -15,6 +20,14 @@ export type Operation =
       readonly kind: 'update'
       readonly apply: (old: ItemValue | undefined) => readonly [ItemValue | undefined, unknown]
     }
+
+/** What the lines of one store share. */
+export interface StoreParts {
+  readonly engine: EngineStores
+  readonly store: string
+  readonly clock: Clock
+  readonly limit: RoundLimit
+}
 
 interface Waiting {
   readonly operation: Operation
@@ -38,17 +51,15 @@ interface Draft {
 export class KeyLine {
   /** Of the latest operation. */
   last: Promise<unknown> = Promise.resolve()
-  readonly #engine: EngineStores
-  readonly #store: string
+  readonly #parts: StoreParts
   readonly #key: string
   readonly #waiting: Waiting[] = []
   /** How many of the waiting operations are in the present round. */
   #count = 0
 
   /** @param ended called when no operation is left. The line takes no more then. */
-  constructor(engine: EngineStores, store: string, key: string, ended: () => void) {
-    this.#engine = engine
-    this.#store = store
+  constructor(parts: StoreParts, key: string, ended: () => void) {
+    this.#parts = parts
     this.#key = key
     void this.last.then(() => this.#run(ended))
   }
@@ -58,18 +69,31 @@ export class KeyLine {
   }
 
   async #run(ended: () => void): Promise<void> {
+    const { limit } = this.#parts
     while (this.#waiting.length > 0) {
+      const { operation } = this.#waiting[0] as Waiting
+      const bytes = operation.kind === 'set' ? (operation.value?.bytes.length ?? 0) : 0
       this.#count = this.#waiting.length
+      try {
+        const turn = limit.enter(bytes)
+        if (turn !== undefined) await turn
+      } catch (error) {
+        this.#fail(error)
+        continue
+      }
       try {
         await this.#round()
       } catch (error) {
-        for (const { reject } of this.#waiting.splice(0, this.#count)) reject(error)
+        this.#fail(error)
+        if (codeOf(error) === 'ERR_QUEUE') limit.fail(error)
       }
+      limit.leave(bytes)
     }
     ended()
   }
 
   async #round(): Promise<void> {
+    this.#count = this.#waiting.length
     const { kind } = (this.#waiting[0] as Waiting).operation
     if (kind === 'set') {
       const { value, outcomes } = this.#draft(undefined)
@@ -78,7 +102,7 @@ export class KeyLine {
     } else if (kind === 'delete' && this.#count === 1) {
       this.#settle([{ result: (await this.#change({ value: undefined })).isDone }])
     } else {
-      const found = await this.#engine.get(this.#store, this.#key)
+      const found = await this.#parts.engine.get(this.#parts.store, this.#key)
       // the first reads need not wait for the writes behind them
       let reads = 0
       while (reads < this.#count && this.#waiting[reads]?.operation.kind === 'get') reads++
@@ -89,14 +113,17 @@ export class KeyLine {
   }
 
   async #compareAndSet(first: Item | undefined): Promise<void> {
+    const { clock } = this.#parts
+    const beganAt = Math.floor(clock.wall())
     for (let found = first, conflicts = 0; conflicts < conflictsMax; conflicts++) {
       const { value, outcomes } = this.#draft(found)
       if (isSame(value, found)) return this.#settle(outcomes)
       // the answer to a conflict is a read that begins now, so later operations may use it
       this.#count = this.#waiting.length
-      const result = await this.#change({ value, revision: found?.revision ?? 0 })
+      const claim = conflicts > 0 && clock.wall() - beganAt >= claimAfterMs ? beganAt : undefined
+      const result = await this.#change({ value, revision: found?.revision ?? 0, claim })
       if (result.isDone) return this.#settle(outcomes)
-      if (this.#engine.changeInPlace !== undefined) return this.#changeInPlace()
+      if (this.#parts.engine.changeInPlace !== undefined) return this.#changeInPlace()
       found = result.found
     }
     const message = `other processes changed the key ${describe(this.#key)} first, ${conflictsMax} times in a row`
@@ -107,7 +134,7 @@ export class KeyLine {
   async #changeInPlace(): Promise<void> {
     let outcomes: readonly Outcome[] = []
     this.#count = this.#waiting.length
-    await this.#engine.changeInPlace?.(this.#store, this.#key, (found) => {
+    await this.#parts.engine.changeInPlace?.(this.#parts.store, this.#key, (found) => {
       const draft = this.#draft(found)
       outcomes = draft.outcomes
       return isSame(draft.value, found) ? undefined : { value: draft.value }
@@ -116,7 +143,11 @@ export class KeyLine {
   }
 
   #change(change: ItemChange): ReturnType<EngineStores['change']> {
-    return this.#engine.change(this.#store, this.#key, change)
+    return this.#parts.engine.change(this.#parts.store, this.#key, change)
+  }
+
+  #fail(error: unknown): void {
+    for (const { reject } of this.#waiting.splice(0, this.#count)) reject(error)
   }
 
   #draft(found: ItemValue | undefined): Draft {

@@ -3,17 +3,22 @@ import { settledWithin } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import { need } from '../capabilities.js'
 import type { Capabilities } from '../engine.js'
-import { KeyLine, type Operation } from './key-line.js'
+import { KeyLine, type Operation, type StoreParts } from './key-line.js'
+import { RoundLimit } from './round-limit.js'
 
 /** How long operations have to end when the queue is closed. */
 const endMs = 5_000
+
+interface BusyStore extends StoreParts {
+  readonly lines: Map<string, KeyLine>
+}
 
 /** The operations that this process has under way in the stores of a queue. */
 export class KeyLines {
   readonly engine: Capabilities
   readonly clock: Clock
-  /** By store and key. Bounded by what the callers request at a time. */
-  readonly #lines = new Map<string, Map<string, KeyLine>>()
+  /** Bounded by what the callers request at a time. */
+  readonly #stores = new Map<string, BusyStore>()
   readonly #tracked = new Set<Promise<void>>()
 
   constructor(engine: Capabilities, clock: Clock) {
@@ -22,18 +27,18 @@ export class KeyLines {
   }
 
   get isIdle(): boolean {
-    return this.#lines.size + this.#tracked.size === 0
+    return this.#stores.size + this.#tracked.size === 0
   }
 
   /** Runs an operation after the earlier ones of its key. */
   add(store: string, key: string, operation: Operation): Promise<unknown> {
-    const lines = this.#lines.get(store) ?? new Map<string, KeyLine>()
-    if (lines.size === 0) this.#lines.set(store, lines)
+    const busy = this.#stores.get(store) ?? this.#begin(store)
+    const { lines } = busy
     let line = lines.get(key)
     if (line === undefined) {
-      line = new KeyLine(need(this.engine, 'stores', 'queue.store()'), store, key, () => {
+      line = new KeyLine(busy, key, () => {
         lines.delete(key)
-        if (lines.size === 0) this.#lines.delete(store)
+        if (lines.size === 0) this.#stores.delete(store)
       })
       lines.set(key, line)
     }
@@ -49,12 +54,19 @@ export class KeyLines {
 
   /** Resolves when the present operations on the keys of a store have ended. */
   async settled(store: string): Promise<void> {
-    await Promise.allSettled(Array.from(this.#lines.get(store)?.values() ?? [], ({ last }) => last))
+    await Promise.allSettled(Array.from(this.#stores.get(store)?.lines.values() ?? [], ({ last }) => last))
   }
 
   /** Resolves when the present operations have ended, at most five seconds later. */
   async end(): Promise<void> {
-    const ends = [...this.#tracked, ...Array.from(this.#lines.keys(), (store) => this.settled(store))]
+    const ends = [...this.#tracked, ...Array.from(this.#stores.keys(), (store) => this.settled(store))]
     await settledWithin(keepingAlive(this.clock), endMs, ends)
+  }
+
+  #begin(store: string): BusyStore {
+    const engine = need(this.engine, 'stores', 'queue.store()')
+    const busy = { engine, store, clock: this.clock, limit: new RoundLimit(), lines: new Map<string, KeyLine>() }
+    this.#stores.set(store, busy)
+    return busy
   }
 }

@@ -106,7 +106,7 @@ export class Store<V = unknown> {
     }
   }
 
-  /** Deletes all keys, or those that begin with a prefix. It goes in pages: a key that is set meanwhile may stay. */
+  /** Deletes all keys, or those that begin with a prefix. It goes in pages, so await it before you use those keys. */
   async clear(prefix = ''): Promise<void> {
     checkText('prefix', prefix, 0, keyBytesMax)
     await this.#lines.track(async () => {

@@ -30,6 +30,54 @@ t.test('stores on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     t.same([statements, await store.get('b0')], [3, 101])
   })
 
+  await t.test('large reads of one store do not hold up another store', async (t) => {
+    const queue = new Queue('postgres://', (await new TestSchema(server.url).open(t)).engine)
+    const [large, ended] = [queue.store('large'), [] as string[]]
+    await Promise.all(times(8, (at) => large.set(`${at}`, Buffer.alloc(600_000))))
+    await Promise.all([
+      ...times(8, (at) => large.get(`${at}`).then(() => ended.push('large'))),
+      queue
+        .store('small')
+        .set('k', 1)
+        .then(() => ended.push('small')),
+    ])
+    t.equal(ended.indexOf('small'), 2)
+  })
+
+  await t.test(
+    'a distant process gets its turn beside one that changes the key before each of its tries',
+    async (t) => {
+      const schema = new TestSchema(server.url)
+      const [near, far] = [await schema.open(t), await schema.open(t)]
+      const [nearStore, farStore] = [near, far].map(({ engine }) => new Queue('postgres://', engine).store<number>('s'))
+      let [nearUpdates, nearTries, isDone] = [0, 0, false]
+      const busy = async (): Promise<void> => {
+        const counted = (old?: number): number => {
+          nearTries++
+          return add(old)
+        }
+        for (const goesOn = () => !isDone; goesOn(); nearUpdates++) await nearStore?.update('k', counted)
+      }
+      far.intercept = async (args, send) => {
+        const before = nearTries
+        if (args.includes('is_change')) await until(() => nearTries > before + 2)
+        return send()
+      }
+      const running = busy()
+      await farStore?.update('k', (old = 0) => old + 1_000_000).finally(() => (isDone = true))
+      await running
+      t.equal(await nearStore?.get('k'), 1_000_000 + nearUpdates)
+    },
+  )
+
+  await t.test('the reservation of a dead process ends', async (t) => {
+    const { engine } = await new TestSchema(server.url).open(t)
+    const store = new Queue('postgres://', engine).store<number>('s')
+    await store.set('k', 1)
+    t.match(await engine.stores.change('s', 'k', { value: undefined, revision: 1, claim: 1 }), { isDone: false })
+    t.equal(await store.update('k', add), 2)
+  })
+
   await t.test('an update whose answer is lost rejects, and is not applied again', async (t) => {
     const tapped = await new TestSchema(server.url).open(t)
     const store = new Queue('postgres://', tapped.engine).store<number>('s')

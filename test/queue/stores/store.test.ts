@@ -95,6 +95,25 @@ t.test('an update that always loses gives up without an effect', async (t) => {
   t.equal(await store.get('k'), undefined)
 })
 
+t.test('a burst reaches the engine in parts, and fails at once in an outage', async (t) => {
+  await using queue = await openQueue('memory:')
+  let [open, most, calls] = [0, 0, 0]
+  const store = withStores(queue, (own) => ({
+    change: (...args) => {
+      calls++
+      most = Math.max(most, ++open)
+      return own.change(...args).finally(() => open--)
+    },
+  })).store('s')
+  await Promise.all(times(9, (at) => store.set(`${at}`, Buffer.alloc(900_000))))
+  t.equal(most, 5)
+  await Promise.all(times(2_500, (at) => store.set(`${at}`, 1)))
+  t.same([most, calls], [1_000, 2_509])
+  queue.setFaults({ isAway: true })
+  const results = await Promise.allSettled(times(2_500, (at) => store.set(`${at}`, 2)))
+  t.same([results.every(({ status }) => status === 'rejected'), calls], [true, 3_509])
+})
+
 t.test('a key works again after an outage', async (t) => {
   await using queue = await openQueue('memory:')
   const store = queue.store<number>('s')

@@ -3,11 +3,14 @@ import { bytesMax, clock, entry, helper, rowsMax } from './define.js'
 
 /** A statement removes no further items after this many bytes. */
 const removedBytesMax = 16 * bytesMax
-/** More than a statement can write, so that the sweep keeps up. */
+/** As many as a statement can write, so that the sweep keeps up. */
 const sweptMax = 2 * rowsMax
 
 /** The clock is read for each row, as the statement may have waited for the one before. */
 const isLive = `case when items.expires is null then true else items.expires > ${clock} end`
+/** An update has this long for its next try. Other updates wait no longer if its process dies. */
+const claimMs = 1_000
+const hasTurn = `case when claim is null or given.claim <= claim then true else claim_ends <= ${clock} end`
 const isGiven = 'store = given.store and key = given.key'
 
 /**
@@ -36,13 +39,15 @@ begin
   end loop;
 
   for given in select * from jsonb_to_recordset(args) as request(at integer, store bytea, key bytea, is_change boolean,
-    revision bigint, expires bigint, bytes bytea) where is_change and at < answered order by store, key
+    revision bigint, claim bigint, expires bigint, bytes bytea)
+    where is_change and at < answered order by store, key
   loop
     if given.bytes is null then
-      delete from items where ${isGiven} and revision = coalesce(given.revision, revision) and ${isLive};
+      delete from items
+      where ${isGiven} and (given.revision is null or revision = given.revision and ${hasTurn}) and ${isLive};
     elsif given.revision > 0 then
-      update items set revision = txid_current(), expires = given.expires, bytes = given.bytes
-      where ${isGiven} and revision = given.revision and ${isLive};
+      update items set revision = txid_current(), expires = given.expires, bytes = given.bytes, claim = null
+      where ${isGiven} and revision = given.revision and ${hasTurn} and ${isLive};
     else
       insert into items values (given.store, given.key, txid_current(), given.expires, given.bytes)
       on conflict (store, key) do update
@@ -51,7 +56,12 @@ begin
     end if;
     if found then
       return next json_build_array(given.at, 'done');
-    elsif bytes_left <= 0 then
+      continue;
+    end if;
+    if given.claim is not null then
+      update items set claim = given.claim, claim_ends = ${clock} + ${claimMs} where ${isGiven} and ${hasTurn};
+    end if;
+    if bytes_left <= 0 then
       return next json_build_array(given.at, 'unread');
     else
       select revision, expires, bytes into stored from items where ${isGiven} and ${isLive};

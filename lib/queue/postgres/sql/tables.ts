@@ -119,12 +119,15 @@ create table @.fences (process uuid primary key, number bigint not null) with (f
 
 const items = `
 -- The values of stores. A revision is the id of the transaction that wrote the value.
+-- Until claim_ends, the key is reserved for an update that has been losing since the time in claim.
 create table @.items (
   store bytea,
   key bytea,
   revision bigint not null,
   expires bigint,
   bytes bytea not null,
+  claim bigint,
+  claim_ends bigint,
   primary key (store, key)
 ) ${vacuumed};
 create index items_expiry on @.items (expires) where expires is not null;
