@@ -247,7 +247,7 @@ export interface ItemChange {
   readonly revision?: number
   /**
    * Of a change that keeps losing: the unix time of its first try. If it loses again, the engine MAY reserve the key
-   * for its next try, and refuse other changes with a revision, unless their claim is older.
+   * for its next try, ahead of all changes that began later.
    */
   readonly claim?: number | undefined
 }

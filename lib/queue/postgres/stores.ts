@@ -49,28 +49,25 @@ export function storesOf(functions: Functions, { schema, version, obstacle }: In
   const get: EngineStores['get'] = async (store, key) =>
     itemOf(await send(store, { store: toHex(store), key: toHex(key) }, key.length))
 
-  return {
-    get,
-    change: async (store, key, { value, revision, claim }) => {
-      const expires = value?.expiresAt === Infinity ? undefined : value?.expiresAt
-      const answer = await send(
-        store,
-        {
-          store: toHex(store),
-          key: toHex(key),
-          is_change: true,
-          revision,
-          claim,
-          expires,
-          bytes: value && toHex(value.bytes),
-        },
-        key.length + (value?.bytes.length ?? 0),
-      )
+  const change: EngineStores['change'] = async (store, key, { value, revision, claim }) => {
+    const expires = value?.expiresAt === Infinity ? undefined : value?.expiresAt
+    const request = { store: toHex(store), key: toHex(key), revision, expires, bytes: value && toHex(value.bytes) }
+    const beganAt = Date.now()
+    for (let since = claim; ; since = beganAt) {
+      const bytes = key.length + (value?.bytes.length ?? 0)
+      const answer = await send(store, { ...request, is_change: true, claim: since }, bytes)
       if (answer[1] === 'done') return { isDone: true }
       const found = answer[1] === 'found' ? itemOf(answer) : await get(store, key)
-      if (found !== undefined && found.revision === revision) await sleep(aliveTimers, reservedMs)
-      return { isDone: false, found }
-    },
+      const isReserved = found !== undefined && found.revision === (revision ?? found.revision)
+      if (isReserved) await sleep(aliveTimers, reservedMs)
+      // a change without a revision cannot conflict, so it tries until it has its turn
+      if (revision !== undefined || (value ?? found) === undefined) return { isDone: false, found }
+    }
+  }
+
+  return {
+    get,
+    change,
     keys: (range) => page(range, false),
     clear: async (range) => (await page(range, true)).next,
   }

@@ -1,4 +1,5 @@
 import t from 'tap'
+import type { Item } from '../../../lib/queue/engine.js'
 import { Queue } from '../../../lib/queue/queue.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
@@ -76,6 +77,30 @@ t.test('stores on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     await store.set('k', 1)
     t.match(await engine.stores.change('s', 'k', { value: undefined, revision: 1, claim: 1 }), { isDone: false })
     t.equal(await store.update('k', add), 2)
+  })
+
+  await t.test('a set and a deletion wait for the update that has reserved their key', async (t) => {
+    const schema = new TestSchema(server.url)
+    const tapped = await schema.open(t)
+    const store = new Queue('postgres://', tapped.engine).store<number>('s')
+    for (const [write, left] of [
+      [() => store.set('k', 3), 3],
+      [() => store.delete('k'), undefined],
+    ] as const) {
+      await store.set('k', 1)
+      await schema.sql('update @.items set claim = 1, claim_ends = 1e15')
+      let tries = 0
+      tapped.intercept = (args, send) => {
+        if (args.includes('is_change')) tries++
+        return send()
+      }
+      const written = write()
+      await until(() => tries > 1)
+      const { revision, ...value } = (await tapped.engine.stores.get('s', 'k')) as Item
+      t.same(await tapped.engine.stores.change('s', 'k', { value, revision, claim: 1 }), { isDone: true })
+      t.not(await written, false)
+      t.equal(await store.get('k'), left)
+    }
   })
 
   await t.test('an update whose answer is lost rejects, and is not applied again', async (t) => {

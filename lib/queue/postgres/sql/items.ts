@@ -8,9 +8,11 @@ const sweptMax = 2 * rowsMax
 
 /** The clock is read for each row, as the statement may have waited for the one before. */
 const isLive = `case when items.expires is null then true else items.expires > ${clock} end`
-/** An update has this long for its next try. Other updates wait no longer if its process dies. */
+/** An update has this long for its next try. Other changes wait no longer if its process dies. */
 const claimMs = 1_000
-const hasTurn = `case when claim is null or given.claim <= claim then true else claim_ends <= ${clock} end`
+/** Each change of a live item obeys this one rule: the oldest claim goes first. */
+const hasTurn = `case when items.claim is null or given.claim <= items.claim then true
+  else items.claim_ends <= ${clock} end`
 const isGiven = 'store = given.store and key = given.key'
 
 /**
@@ -44,7 +46,7 @@ begin
   loop
     if given.bytes is null then
       delete from items
-      where ${isGiven} and (given.revision is null or revision = given.revision and ${hasTurn}) and ${isLive};
+      where ${isGiven} and revision = coalesce(given.revision, revision) and ${hasTurn} and ${isLive};
     elsif given.revision > 0 then
       update items set revision = txid_current(), expires = given.expires, bytes = given.bytes, claim = null
       where ${isGiven} and revision = given.revision and ${hasTurn} and ${isLive};
@@ -52,13 +54,13 @@ begin
       insert into items values (given.store, given.key, txid_current(), given.expires, given.bytes)
       on conflict (store, key) do update
       set revision = excluded.revision, expires = excluded.expires, bytes = excluded.bytes
-      where given.revision is null or not ${isLive};
+      where given.revision is null and ${hasTurn} or not ${isLive};
     end if;
     if found then
       return next json_build_array(given.at, 'done');
       continue;
     end if;
-    if given.claim is not null then
+    if given.claim is not null and given.revision is not null then
       update items set claim = given.claim, claim_ends = ${clock} + ${claimMs} where ${isGiven} and ${hasTurn};
     end if;
     if bytes_left <= 0 then
