@@ -16,16 +16,30 @@ export const ext = {
   date: 0xff,
 }
 
-/** Whether the bytes are exactly one value within the limits. Allocates nothing. */
-export function isWellFormed(bytes: Uint8Array): boolean {
-  return skip(bytes, 0, 0) === bytes.length
+/** A text that begins with U+FEFF: where its head and its characters begin, and where it ends. */
+export interface MarkedText {
+  readonly head: number
+  readonly start: number
+  readonly end: number
+}
+
+/** Longer texts lose a leading U+FEFF in the decoder, which takes it for a byte order mark. */
+const unmarkedBytesMax = 64
+let marked: MarkedText[] | undefined
+const none: readonly MarkedText[] = []
+
+/** Returns the texts that would lose their mark; undefined unless the bytes are exactly one value within the limits. */
+export function validate(bytes: Uint8Array): readonly MarkedText[] | undefined {
+  marked = undefined
+  return skip(bytes, 0, 0) === bytes.length ? (marked ?? none) : undefined
 }
 
 /** Where the characters begin, if the bytes between `start` and `end` are exactly one text; otherwise 0. */
 export function textStart(bytes: Uint8Array, start: number, end: number): number {
   const token = bytes[start] ?? 0
   const head = token === 0xd9 ? 2 : token === 0xda ? 3 : token === 0xdb ? 5 : (token & 0xe0) === 0xa0 ? 1 : 0
-  return head > 0 && skip(bytes, start, 0) === end ? start + head : 0
+  const size = head === 1 ? token & 0x1f : length(bytes, start + 1, head - 1)
+  return head > 0 && start + head + size === end && end <= bytes.length ? start + head : 0
 }
 
 const malformed = -1
@@ -43,14 +57,17 @@ function skip(bytes: Uint8Array, at: number, depth: number): number {
     case 0xc2:
     case 0xc3:
       return at + 1
-    case 0xc4:
     case 0xd9:
+      return skipText(bytes, at, 1)
+    case 0xda:
+      return skipText(bytes, at, 2)
+    case 0xdb:
+      return skipText(bytes, at, 4)
+    case 0xc4:
       return within(bytes, at + 2 + length(bytes, at + 1, 1))
     case 0xc5:
-    case 0xda:
       return within(bytes, at + 3 + length(bytes, at + 1, 2))
     case 0xc6:
-    case 0xdb:
       return within(bytes, at + 5 + length(bytes, at + 1, 4))
     case 0xc7:
       return skipExtension(bytes, at + 2, length(bytes, at + 1, 1))
@@ -93,6 +110,20 @@ function skip(bytes: Uint8Array, at: number, depth: number): number {
     default:
       return malformed
   }
+}
+
+function skipText(bytes: Uint8Array, head: number, lengthBytes: number): number {
+  const start = head + 1 + lengthBytes
+  const end = within(bytes, start + length(bytes, head + 1, lengthBytes))
+  if (
+    end - start > unmarkedBytesMax &&
+    bytes[start] === 0xef &&
+    bytes[start + 1] === 0xbb &&
+    bytes[start + 2] === 0xbf
+  ) {
+    ;(marked ??= []).push({ head, start, end })
+  }
+  return end
 }
 
 function skipItems(bytes: Uint8Array, at: number, count: number, depth: number): number {

@@ -4,7 +4,7 @@ import { checks } from '../pure/checks.js'
 import { TelepathineError } from '../errors.js'
 import { crossings, thresholds } from '../pure/thresholds.js'
 import { Pairs, prepare, tooLarge } from './preparation.js'
-import { ext, isWellFormed, textStart } from './validation.js'
+import { ext, type MarkedText, textStart, validate } from './validation.js'
 
 /**
  * Encodes values as MessagePack. These types keep their type: strings, numbers, booleans, null, undefined, bigint,
@@ -145,6 +145,25 @@ function textOf(bytes: Uint8Array, start: number, end: number): string {
   return slicesArrays && utf8Slice ? utf8Slice.call(bytes, start, end) : viewOf(bytes, start, end).toString()
 }
 
+/** The decoder keeps them once another part of the process has loaded its native addition. */
+function dropsMarks(): boolean {
+  const text = '\ufeff'.repeat(30)
+  return packr.unpack(Buffer.concat([Buffer.of(0xd9, 90), Buffer.from(text)])) !== text
+}
+
+/** Gives each of these texts a further U+FEFF, for the decoder to drop. */
+function withSecondMarks(source: Buffer, texts: readonly MarkedText[]): Buffer {
+  const parts: Uint8Array[] = []
+  let from = 0
+  for (const { head, start, end } of texts) {
+    const newHead = Buffer.of(0xdb, 0, 0, 0, 0, 0xef, 0xbb, 0xbf)
+    newHead.writeUInt32BE(end - start + 3, 1)
+    parts.push(source.subarray(from, head), newHead)
+    from = start
+  }
+  return Buffer.concat([...parts, source.subarray(from)])
+}
+
 function unpack(decoder: Packr, bytes: Uint8Array, start: number, end: number): unknown {
   let cause: unknown
   try {
@@ -152,7 +171,9 @@ function unpack(decoder: Packr, bytes: Uint8Array, start: number, end: number): 
     const at = textStart(bytes, start, end)
     if (at > 0) return textOf(bytes, at, end)
     const source = viewOf(bytes, start, end)
-    if (isWellFormed(source)) return decoder.unpack(source)
+    const marked = validate(source)
+    if (marked !== undefined)
+      return decoder.unpack(marked.length > 0 && dropsMarks() ? withSecondMarks(source, marked) : source)
   } catch (error) {
     cause = error
   }

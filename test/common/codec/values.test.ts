@@ -1,3 +1,5 @@
+import { execFile } from 'node:child_process'
+import { isDeepStrictEqual, promisify } from 'node:util'
 import fc from 'fast-check'
 import { Packr } from 'msgpackr'
 import t from 'tap'
@@ -86,6 +88,24 @@ t.test('a text has the same bytes alone and in a list, at each border of its siz
       t.ok(texts.every((text) => `91${bytesOf(text)}` === bytesOf([text])))
     }
   }
+})
+
+t.test('a text keeps its leading U+FEFF, wherever it is and however long', async (t) => {
+  for (const length of [0, 61, 62, 252, 253, 70_000]) {
+    for (const text of ['\ufeff', '\ufeff\ufeff'].map((marks) => marks + 'x'.repeat(length))) {
+      const value = [text, { [text]: Buffer.from(text) }, new Map([[text, text]]), new Set([text]), 7]
+      t.ok(isDeepStrictEqual([roundTrip(text), roundTrip(value)], [text, value]))
+    }
+  }
+})
+
+t.test('it does so too without the native addition of the decoder, as in the package', async (t) => {
+  const program = `import { decodeValue, encodeValue } from '${import.meta.resolve('../../../lib/common/codec/values.js')}'
+    const texts = [61, 62, 300, 70_000].map((length) => '\\ufeff' + 'x'.repeat(length))
+    const value = [texts, Object.fromEntries(texts.map((text) => [text, '\\ufeff' + text]))]
+    console.log(JSON.stringify(decodeValue(encodeValue(value, 1e6))) === JSON.stringify(value))`
+  const args = ['--import', 'tsx', '--input-type=module', '-e', program]
+  t.equal((await promisify(execFile)(process.execPath, args)).stdout, 'true\n')
 })
 
 t.test('a text among other bytes is decoded only from its exact range', async (t) => {
