@@ -434,7 +434,7 @@ export class Gossip {
 
   /** A connection to a peer is open. */
   linkUp(peer: string, now: number): void {
-    this.#running?.links.replaced(peer)
+    this.#running?.links.opened(peer)
     this.#running?.seeds.connected(peer)
     this.backlog(peer, 0, now)
   }
@@ -450,7 +450,7 @@ export class Gossip {
     transfers.stop(peer)
     exchanges.disconnected(peer)
     this.#running.tables.disconnected(peer)
-    links.replaced(peer)
+    links.closed(peer)
     if (how !== 'closed') seeds.failed(peer, now)
     const member = mesh.named(peer)
     if (member === undefined) return
@@ -555,7 +555,7 @@ export class Gossip {
     for (const peer of effects.drops) {
       this.#running?.transfers.stop(peer)
       this.#running?.tables.disconnected(peer)
-      this.#running?.links.replaced(peer)
+      this.#running?.links.closed(peer)
     }
     if (effects.drops.length > 0) this.#running?.broadcast.unblock()
     return effects

@@ -32,11 +32,20 @@ export class Links {
   readonly #parting = new Map<string, number>()
   /** Peers whose connection leaves bytes unanswered, and since when. Bounded by the number of connections. */
   readonly #unansweredSince = new Map<string, number>()
+  readonly #connected = new Set<string>()
+  /** Connected peers that have restarted, and when the first of them did. */
+  readonly #restarted = new Set<string>()
+  #testDue = Infinity
 
   constructor(mesh: Mesh, effects: EffectQueue, heartbeats: Heartbeats) {
     this.#mesh = mesh
     this.#effects = effects
     this.#heartbeats = heartbeats
+    mesh.replaced = (peer, now) => {
+      if (!this.#connected.has(peer)) return
+      this.#restarted.add(peer)
+      this.#testDue = Math.min(this.#testDue, now)
+    }
   }
 
   // ---- neighbours
@@ -60,11 +69,12 @@ export class Links {
   }
 
   get nextWake(): number {
-    return this.#replaceDue
+    return Math.min(this.#replaceDue, this.#testDue)
   }
 
   /** Replaces the neighbours that have stopped. */
   tick(now: number): void {
+    if (now >= this.#testDue) this.#testRestarted(now)
     if (now < this.#replaceDue) return
     this.#replaceDue = Infinity
     const { rings, self } = this.#mesh
@@ -97,8 +107,22 @@ export class Links {
     }
   }
 
-  /** The connection to a peer was replaced or closed. */
-  replaced(peer: string): void {
+  /** A machine that fails closes no connection. Unless a message ends it now, the next call would be lost in it. */
+  #testRestarted(now: number): void {
+    for (const peer of this.#restarted) this.#heartbeats.askOverConnection(peer, now)
+    this.#restarted.clear()
+    this.#testDue = Infinity
+  }
+
+  /** A connection to a peer is open. It replaces any former one. */
+  opened(peer: string): void {
+    this.closed(peer)
+    this.#connected.add(peer)
+  }
+
+  closed(peer: string): void {
+    this.#connected.delete(peer)
+    this.#restarted.delete(peer)
     this.#unansweredSince.delete(peer)
     this.#parting.delete(peer)
   }

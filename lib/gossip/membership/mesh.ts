@@ -67,6 +67,8 @@ export class Mesh {
   changes = 0
   /** Called when a member is alive again that was dead or forgotten. */
   returned: (member: Member) => void = () => undefined
+  /** Called when a new incarnation replaces a member. */
+  replaced: (name: string, now: number) => void = () => undefined
   /** Until `until`, messages may have waited since `from`, because this peer has slept; see `waking.ts`. */
   backlog = { from: -Infinity, until: -Infinity }
   /** Forgotten members that are back, until it is known what they understand. */
@@ -390,6 +392,7 @@ export class Mesh {
   #supersede(member: Member, now: number): void {
     this.stop(member, 'dead', now)
     this.#remove(member, now)
+    this.replaced(member.name, now)
   }
 
   /**

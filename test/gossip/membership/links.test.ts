@@ -1,4 +1,7 @@
 import t from 'tap'
+import type { Telepathine } from '../../../lib/index.js'
+import { Dispatcher } from '../../../lib/work/index.js'
+import { Simulation } from '../../../simulation/index.js'
 import { Cluster } from '../fixtures/cluster.js'
 import { fail, ringOf } from '../fixtures/failures.js'
 
@@ -35,4 +38,22 @@ t.test('the survivors of a crash return to four connections', async (t) => {
   fail(cluster, ringOf(cluster).slice(0, 6), 'crash')
   cluster.run(2_000)
   t.same(new Set(cluster.peers.filter(({ up }) => up).map(({ links }) => links.length)), new Set([4]))
+})
+
+t.test('a call is not lost in a connection to the former process of a machine that has failed', async (t) => {
+  const sim = new Simulation({ peers: 12, seed: 1 })
+  const serve = (peer: Telepathine): unknown => new Dispatcher(peer).serve('echo', (input) => input)
+  const [worker, ...others] = sim.peers as [Telepathine, ...Telepathine[]]
+  const callers = others.map((peer) => new Dispatcher(peer))
+  const callAll = async (): Promise<unknown[]> => {
+    await sim.run(5_000)
+    const answers = callers.map((caller) => caller.request('echo', 'answer').catch((error: unknown) => error))
+    await sim.run(3_000)
+    return [...new Set(await Promise.all(answers))]
+  }
+  serve(worker)
+  t.strictSame(await callAll(), ['answer'])
+  sim.crash(0, { silent: true })
+  serve(sim.restart(0))
+  t.strictSame(await callAll(), ['answer'])
 })
