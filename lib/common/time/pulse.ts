@@ -15,6 +15,8 @@ interface Check {
  */
 export class Pulse {
   readonly clock: Clock
+  /** The time of the latest beat. A check that a beat runs still sees the one before. */
+  beatAt = -Infinity
   readonly #checks = new Set<Check>()
   /** No check may run before this time. */
   #earliestAt = Infinity
@@ -34,7 +36,11 @@ export class Pulse {
 
   /** The peer is awake, and has read its input. */
   beat(now: number): void {
-    if (now < this.#earliestAt) return
+    if (now >= this.#earliestAt) this.#runDue(now)
+    this.beatAt = now
+  }
+
+  #runDue(now: number): void {
     this.#earliestAt = Infinity
     for (const check of this.#checks) {
       if (check.earliestAt <= now) this.#run(check)

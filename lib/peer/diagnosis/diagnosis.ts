@@ -18,8 +18,8 @@ export interface DiagnosisParts extends CheckParts {
 
 /** Interval of the checks. */
 const checkMs = 1_000
-/** A check that comes so much too late shows a stall. From this length on, other peers suspect this one. */
-const stallMsMin = 2_000
+/** So long without a check or a heartbeat shows a stall of about two seconds: other peers then suspect this one. */
+const stallMsMin = 2_500
 /** After a stall, the datagrams that waited in the socket are read within this time. */
 const backlogMs = 2_000
 
@@ -31,6 +31,7 @@ export class Diagnosis {
   #checks: { seeds: SeedCheck; paths: PathCheck; refusals: RefusalCheck; limits: LimitCheck } | undefined
   #cancel: (() => void) | undefined
   #dueAt = Infinity
+  #checkedAt = Infinity
   #wokeAt = -Infinity
 
   constructor(parts: DiagnosisParts) {
@@ -51,7 +52,7 @@ export class Diagnosis {
   explains(reason: string): boolean {
     if (!reason.includes('clocks differ')) return false
     const now = this.#parts.clock.now()
-    return now - this.#dueAt >= stallMsMin || now < this.#wokeAt + backlogMs
+    return this.#stillMs(now) >= stallMsMin || now < this.#wokeAt + backlogMs
   }
 
   started(): void {
@@ -69,7 +70,7 @@ export class Diagnosis {
   stopping(): void {
     const { problems } = this.#parts
     this.#cancel?.()
-    this.#dueAt = Infinity
+    this.#dueAt = this.#checkedAt = Infinity
     this.#checks = undefined
     problems.isWatching = false
     problems.clear()
@@ -102,6 +103,7 @@ export class Diagnosis {
   #arm(): void {
     const { clock, pulse } = this.#parts
     const now = clock.now()
+    this.#checkedAt = now
     // A check that came a little early or late does not move the next: the checks count their intervals.
     this.#dueAt = (Math.abs(now - this.#dueAt) < checkMs / 2 ? this.#dueAt : now) + checkMs
     this.#cancel = pulse.after(this.#dueAt - now, () => this.#check())
@@ -110,12 +112,12 @@ export class Diagnosis {
   #check(): void {
     const { clock, problems } = this.#parts
     const now = clock.now()
-    const lateMs = now - this.#dueAt
+    const stillMs = this.#stillMs(now)
     const checks = this.#checks
     this.#arm()
-    if (lateMs >= stallMsMin) {
+    if (stillMs >= stallMsMin) {
       // the other checks would blame the network for what has not been read yet
-      this.#stalled(lateMs, now)
+      this.#stalled(stillMs, now)
     } else {
       checks?.seeds.check(checkMs)
       checks?.paths.check(checkMs)
@@ -125,12 +127,17 @@ export class Diagnosis {
     this.#reports.publish()
   }
 
-  #stalled(lateMs: number, now: number): void {
+  /** Time since this process was last seen running. */
+  #stillMs(now: number): number {
+    return now - Math.max(this.#checkedAt, this.#parts.pulse.beatAt)
+  }
+
+  #stalled(stillMs: number, now: number): void {
     const { problems } = this.#parts
-    // on average it began halfway between two checks
-    const seconds = Math.round((lateMs + checkMs / 2) / 1_000)
+    // on average it began halfway between two heartbeats
+    const seconds = Math.round((stillMs - checkMs / 4) / 1_000)
     this.#wokeAt = now
-    problems.postpone(lateMs)
+    problems.postpone(stillMs)
     problems.report({
       kind: 'stall',
       // a much longer stall gets a line of its own
