@@ -8,6 +8,17 @@ const changeWorthMax = 64
 const probeEveryMs = 600
 const probeBurst = 3
 
+/** What a worker has to advertise. */
+export interface News {
+  /** Its calls, and those in its last advert. */
+  readonly inflight: number
+  readonly former: number
+  /** Time since that advert. */
+  readonly ageMs: number
+  /** If its status has changed: how long it had stayed the same. It has no scale, so a rare change counts as large. */
+  readonly steadyMs: number
+}
+
 /**
  * Keeps the load adverts of a cluster to a fixed rate. Every advert reaches every peer, so unlimited ones would grow
  * with the square of the cluster.
@@ -33,11 +44,11 @@ export class AdvertBudget {
     this.#paidAt = Math.min(Math.max(this.#paidAt, now) + 1 / advertsPerMs, now + debtMax / advertsPerMs)
   }
 
-  /** Whether a worker may advertise a load of `inflight` calls, `ageMs` after it advertised one of `former`. */
-  allows(inflight: number, former: number, ageMs: number, now: number): boolean {
+  /** Whether a worker may advertise its news. */
+  allows({ inflight, former, ageMs, steadyMs }: News, now: number): boolean {
     // Chance alone moves a load by about its square root.
     const change = (inflight - former) ** 2 / (1 + Math.min(inflight, former))
-    return ageMs / 1_000 + Math.min(changeWorthMax, 4 * change) >= this.#debt(now)
+    return ageMs / 1_000 + Math.min(changeWorthMax, 4 * (change + steadyMs / 1_000)) >= this.#debt(now)
   }
 
   /** Whether the next call may probe its candidates: adverts are held back, and few calls have done so. */

@@ -38,6 +38,9 @@ export class Advertiser {
   #advertisedAt = -Infinity
   /** The status that only some callers have got since the last advert. */
   #toldStatus: Uint8Array | undefined
+  /** When the status last changed, and the longest time before a change that is not advertised yet. */
+  #statusSince = 0
+  #steadyMs = 0
   /** Whether the last advert had statistics, so that the end of the work is advertised too. */
   #wasBusy = false
   #statsSince = 0
@@ -145,10 +148,18 @@ export class Advertiser {
     if (!areStatsDue && this.#toldStatus === undefined && !this.#hasChanged(inflight, status, statusBytes)) return
     const { budget } = this.#roster
     const last = this.#advertised
-    if (last !== undefined && !budget.allows(inflight, last.inflight, now - this.#advertisedAt, now)) {
-      if (Buffer.compare(statusBytes, this.#toldStatus ?? last.statusBytes) !== 0) this.#tell(status, statusBytes)
-      return
-    }
+    if (last !== undefined) {
+      const isNewStatus = Buffer.compare(statusBytes, this.#toldStatus ?? last.statusBytes) !== 0
+      if (isNewStatus) {
+        this.#steadyMs = Math.max(this.#steadyMs, now - this.#statusSince)
+        this.#statusSince = now
+      }
+      // a load average drifts, and each of its steps is small
+      const steadyMs = this.#status === undefined ? 0 : this.#steadyMs
+      if (!budget.allows({ inflight, former: last.inflight, ageMs: now - this.#advertisedAt, steadyMs }, now)) {
+        return isNewStatus ? this.#tell(status, statusBytes) : undefined
+      }
+    } else this.#statusSince = now
     const stats = isBusy ? this.#takeStats(busy, now) : noStats
     const { stamp } = this.#server.replies.load()
     const advertise = (some: ReadonlyMap<string, ServiceStats>, counts: AdvertisedEntities): boolean =>
@@ -160,6 +171,7 @@ export class Advertiser {
     this.#advertised = { inflight, status, statusBytes }
     this.#advertisedAt = now
     this.#toldStatus = undefined
+    this.#steadyMs = 0
     this.#wasBusy = isBusy
     const own = this.#roster.load(this.#port.name)
     own.stats = stats
