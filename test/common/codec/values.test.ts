@@ -100,7 +100,8 @@ t.test('a text keeps its leading U+FEFF, wherever it is and however long', async
 })
 
 t.test('it does so too without the native addition of the decoder, as in the package', async (t) => {
-  const program = `import { decodeValue, encodeValue } from '${import.meta.resolve('../../../lib/common/codec/values.js')}'
+  const codec = import.meta.resolve('../../../lib/common/codec/values.js')
+  const program = `import { decodeValue, encodeValue } from '${codec}'
     const texts = [61, 62, 300, 70_000].map((length) => '\\ufeff' + 'x'.repeat(length))
     const value = [texts, Object.fromEntries(texts.map((text) => [text, '\\ufeff' + text]))]
     console.log(JSON.stringify(decodeValue(encodeValue(value, 1e6))) === JSON.stringify(value))`
