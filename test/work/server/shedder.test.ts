@@ -2,6 +2,7 @@ import t from 'tap'
 import { defineEntity, Entities, type Entity } from '../../../lib/entities/index.js'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
+import { long } from '../../fixtures/long.js'
 import { Crew, type Watched } from '../fixtures/crew.js'
 
 /** A worker whose handler takes the milliseconds that `msOf` returns. Only finished work counts. */
@@ -86,24 +87,26 @@ t.test('a call with more time than the expired ones ever had is not shed', async
   t.equal(successes(patient), 2)
 })
 
-t.test('a backlog behind code that blocks the event loop is shed, for a service and for an entity', async (t) => {
+long('a backlog behind code that blocks the event loop is shed, for a service and for an entity', async (t) => {
   const peer = await new Telepathine(0).start().joined()
   t.teardown(() => peer.stop())
   const work = new Dispatcher(peer, { queue: await openQueue('memory:') })
   let runs = 0
-  const blockUntil = (deadline = 0): void => {
-    runs++
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Math.max(0, deadline + 2 - Date.now()))
+  const block = (ms: number, deadline?: number): void => {
+    if (deadline !== undefined) runs++
+    const waitMs = deadline === undefined ? ms : deadline + 2 - Date.now()
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Math.max(0, waitMs))
   }
-  work.serve('block', (_, call) => blockUntil(call.deadline), { concurrency: 100 })
-  const methods = { block: ({ call }: Entity) => blockUntil(call?.deadline) }
+  work.serve('block', (ms: number, call) => block(ms, call.deadline), { concurrency: 100 })
+  const methods = { block: ({ call }: Entity, ms: number) => block(ms, call?.deadline) }
   const entities = new Entities(work, defineEntity('blocker', { methods }), { leaseMS: 60_000 })
-  const viaService = (timeout: number) => work.request('block', undefined, { timeout })
-  for (const call of [viaService, (timeout: number) => entities.get('a', { timeout }).block()]) {
+  const viaService = (timeout: number, ms = 0) => work.request('block', ms, { timeout })
+  for (const call of [viaService, (timeout: number, ms = 0) => entities.get('a', { timeout }).block(ms)]) {
     await call(0)
     runs = 0
-    await Promise.allSettled(Array.from({ length: 20 }, (_, at) => call(400 + 10 * at)))
+    // the first call makes the others wait in the queue of starts; each of those blocks until its deadline
+    await Promise.allSettled([call(0, 110), ...Array.from({ length: 6 }, (_, at) => call(2_000 + 150 * at))])
     await call(0)
-    t.ok(runs < 8, `${runs} of 21 calls have run`)
+    t.ok(runs <= 3, `${runs} of 6 calls have run`)
   }
 })
