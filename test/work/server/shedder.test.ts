@@ -107,6 +107,6 @@ long('a backlog behind code that blocks the event loop is shed, for a service an
     // the first call makes the others wait in the queue of starts; each of those blocks until its deadline
     await Promise.allSettled([call(0, 110), ...Array.from({ length: 6 }, (_, at) => call(2_000 + 150 * at))])
     await call(0)
-    t.ok(runs <= 3, `${runs} of 6 calls have run`)
+    t.ok(runs <= 2, `${runs} of 6 calls have run`)
   }
 })
