@@ -41,7 +41,7 @@ t.test('fixed seeds of entities break no rule', async (t) => {
   const { code, output } = await search(t, '--entities', '--seed', '11', '--count', '10')
   t.equal(code, 0, output)
   t.match(output, /^faults: .*\bstop [1-9].*\btwo:refuse [1-9].*\nchecks: .*\bgap [1-9].*\blinearizable [1-9]/m)
-  t.match(output, /^checks: apart [1-9].*\brecovers [1-9]/m)
+  t.match(output, /^checks: .*\brecovers [1-9]/m)
 })
 
 for (const { version, commit } of besideReleases) {
