@@ -516,6 +516,9 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   #publishStanding(app: string, standing: Standing): void {
     log('%s: %O', app, standing)
     this.#recordState(app, standing)
+    if (standing.notice !== undefined) {
+      this.#port.reporter.report({ code: 'ERR_NO_WORKER', subject: app, cause: `${app}: ${standing.notice}` })
+    }
     this.#keys.set(standingKey + app, standing)
     this.#catalog.observe(app)
     this.#catalog.publish()

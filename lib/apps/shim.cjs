@@ -6,38 +6,34 @@
 'use strict'
 
 const { AsyncLocalStorage, AsyncResource, createHook } = require('node:async_hooks')
-const { existsSync, readFileSync } = require('node:fs')
+const { existsSync } = require('node:fs')
 const { fileURLToPath, pathToFileURL } = require('node:url')
+const { deserialize, serialize } = require('node:v8')
 const { Worker } = require('node:worker_threads')
 
 /**
- * @typedef {{ $telepathine: 'task', id: number, streams: boolean, input: unknown }} TaskOrder
- * @typedef {TaskOrder | { $telepathine: 'cancel' | 'forget' | 'more' | 'flush' | 'sources', id: number }} Order
+ * @typedef {{ $telepathine: string, id: number, streams: boolean, input: unknown, deadline?: number }} Order
+ * @typedef {{ value: unknown, isEnd?: boolean }} Message
+ * @typedef {{ writers: Set<Task>, last: Task }} Channel a thread, socket or child process to which tasks write
  * @typedef {object} Task a task of a listener
- * @property {number} id
- * @property {boolean} streams
+ * @property {Order} order
  * @property {'open' | 'done' | 'cancelled'} state
  * @property {AbortController} gone
+ * @property {Message[]} held messages that may not be its answers
+ * @property {Set<Task>} [rivals] the tasks that may own those messages
  * @property {boolean} [isNamed] whether the app answers it through `forTask()`
  * @property {boolean} [hasSent] whether the app has sent a message in its context
  * @property {boolean} [usesThread]
- * @typedef {{ writers: Set<Task>, last: Task }} Channel a thread, socket or child process to which tasks write
- * @typedef {{ task: Task | undefined, channel?: Channel }} Origin the context of a message, and the input that began it
- * @typedef {{ value: unknown, isEnd: boolean }} Message
  */
 
-/** An app without a handler or listener counts as started after this time. */
+/** An app that takes no tasks counts as started after this time. */
 const settleMs = 1_000
-/** Longest wait for a listener that the app's code has, and for the top level of a module that listens. */
-const startUpMs = 50_000
-/** The same for a top level that has an endless loop, and so may never finish. */
-const loopingMs = 10_000
+/** Longest wait for the top level of a module that listens. That top level may be a loop without an end. */
+const topLevelMs = 10_000
 /** Time for the app to end after its peer has closed the channel, or has died. */
 const endMs = 2_000
 /** Values that a generator may be ahead of its caller. */
 const aheadMax = 16
-/** With one task at a time: the time that a task has to answer by itself, after a message from another context. */
-const holdMs = 2_000
 /** Limit for the messages that are held back, and for the operations that are followed, for each task. */
 const countMax = 10_000
 /** Kinds of asynchronous resources that call back once. */
@@ -46,16 +42,15 @@ const singleUse = /^(PROMISE|TickObject|Microtask|FSREQCALLBACK|(?!HTTP).*REQUES
 const heldSignals = ['SIGTERM', 'SIGINT']
 
 /** @type {{ peer: number, isSerial: boolean, isJSON: boolean, stopFile: string }} */
-const settings = JSON.parse(process.env['TELEPATHINE_SHIM'] ?? '{}')
+const { peer, isSerial, isJSON, stopFile } = JSON.parse(process.env['TELEPATHINE_SHIM'] ?? '{}')
 const sendRaw = /** @type {(...values: any[]) => boolean} */ (process.send?.bind(process))
-/** @type {AsyncLocalStorage<Origin | undefined>} */
+/** @type {AsyncLocalStorage<{ task: Task | undefined, channel?: Channel } | undefined>} */
 const current = new AsyncLocalStorage()
 const emit = process.emit
-/** The exported handler. @type {Function | undefined} */
+/** The exported function, once it is known to be the handler. @type {Function | undefined} */
 let handler
 /** The uncaught error that was reported last. @type {unknown} */
 let reported
-/** Whether the app has started a thread, whose modules are not known here. */
 let hasThreads = false
 
 function install() {
@@ -71,12 +66,10 @@ function install() {
   endWithPeer()
   // without a listener the signal would end the process
   for (const signal of heldSignals) process.on(signal, ignore)
-  process.on('uncaughtExceptionMonitor', (error) => report(current.getStore(), error))
-  const send = sender((value, rest) => route({ value, isEnd: false }, rest))
-  process.send = Object.defineProperties(send, {
-    end: { value: (/** @type {unknown} */ value) => void route({ value, isEnd: true }, [ignore]) },
+  process.on('uncaughtExceptionMonitor', report)
+  process.send = Object.defineProperties(sender(route), {
     signal: { get: () => current.getStore()?.task?.gone.signal },
-    news: { value: sender((value, rest) => publish({ value, isEnd: false }, rest)) },
+    news: { value: sender(publish) },
     forTask: { value: forTask },
   })
   // the event of the shim's own thread comes first
@@ -84,95 +77,58 @@ function install() {
   setImmediate(startUp)
 }
 
-/** Reports `ready` once the main module has run and the app takes tasks, and `started` if it takes none so far. */
+/** Reports `ready` once the main module has run and the app takes tasks. */
 function startUp() {
-  const file = process.mainModule?.filename ?? process.argv[1] ?? ''
-  const isLooping = /\b(while\s*\((true|1|!)|for\s*(\(\s*;\s*;|await))|Promise\(\(\)\s*=>/.test(codeOf(file))
-  const readyAt = performance.now() + (isLooping ? loopingMs : startUpMs)
   let hasLoaded = false
-  const check = () => {
-    if (!isListening()) return
-    if (!hasLoaded && performance.now() < readyAt && isLoading()) setTimeout(check, 50).unref()
-    else serve(false)
+  const serveListener = (until = performance.now() + topLevelMs) => {
+    if (handler || !isListening()) return
+    // with only its three pipes left, a module can await nothing but a message
+    const isEarly = !hasLoaded && activeResources().some((type, index) => type !== 'PipeWrap' || index >= 3)
+    if (isEarly && performance.now() < until) return void setTimeout(serveListener, 50, until).unref()
+    post('ready', { isEarly })
+    for (const order of unheard.values()) receive(order)
   }
-  process.on('newListener', (name) => name === 'message' && current.run(undefined, () => setImmediate(check)))
-  const serveExport = () => isListening() || serve(true)
-  const loading = process.mainModule ? Promise.resolve([process.mainModule.exports]) : importDefault(file)
+  process.on('newListener', (name) => name === 'message' && outside(() => setImmediate(serveListener)))
+  setImmediate(serveListener)
+  const { mainModule, argv } = process
+  const loading = mainModule ? Promise.resolve(mainModule) : import(pathToFileURL(argv[1] ?? '').href)
   // a module that fails while it loads rejects, and its error ends the process
-  loading.then(([exported]) => {
+  loading.then((loaded) => {
     hasLoaded = true
     setTimeout(() => post('started'), settleMs).unref()
-    handler = [exported, exported?.default].find((each) => typeof each === 'function' && !/^class\b/.test(`${each}`))
-    if (isListening() || !handler) check()
-    else if (!callsItself(file, handler.name) && !(loadedFiles() ?? [file]).some(mayListen)) serve(true)
-    else {
-      process.once('beforeExit', serveExport)
-      setTimeout(serveExport, startUpMs).unref()
-    }
+    serveExport(mainModule ? mainModule.exports : loaded)
+    serveListener()
   }, ignore)
-  setImmediate(check)
 }
 
-/** @param {string} file */
-async function importDefault(file) {
-  return [(await import(pathToFileURL(file).href)).default]
-}
-
-/** With only its three pipes left, a module can await nothing but a message. */
-function isLoading() {
-  void [process.stdout, process.stderr]
-  return process.getActiveResourcesInfo().some((type, index) => type !== 'PipeWrap' || index >= 3)
-}
-
-/** An app may export a function for another purpose, and listen after its start-up. @param {string} file */
-function mayListen(file) {
-  const code = file.replace(process.cwd(), '').includes('node_modules') ? '' : codeOf(file)
-  const renames = /[=(,]\s*process\s*[,;)\n]|\b(?!process\b)\w+\s*(from|=\s*require\()\s*['"](node:)?process['"]/
-  const hasAlias = renames.test(code)
-  if (/\bprocess\.(on|once|addListener)\(\s*\w/.test(code) && /['"`]message['"`]/.test(code)) return true
-  return (hasAlias ? /[(,]\s*['"`]message['"`]/ : /\bprocess\s*\??\.\s*\w+(\?\.)?\(\s*['"`]message['"`]/).test(code)
-}
-
-/** A module that calls its export without a task is a program. @param {string} file @param {string} name */
-function callsItself(file, name) {
-  return /^\w+$/.test(name) && new RegExp(`(?<!function[\\s*]*|[.\\w])${name}\\(\\)(?!\\s*\\{)`).test(codeOf(file))
-}
-
-/** The text of a module without its comments. @param {string} file */
-function codeOf(file) {
-  return existsSync(file) ? readFileSync(file, 'utf8').replace(/^[ \t]*(\/\/|\/?\*).*|[ \t]\/\/.*/gm, '') : ''
-}
-
-/** @param {boolean} isExported a listener keeps the process alive, but a handler does not */
-function serve(isExported) {
-  if (isExported) process.channel?.ref()
-  post('ready')
-  for (const order of unheard.values()) if (!isStopped()) deliver(order)
-}
-
-/** The peer creates this file to stop the app. An order would wait in the channel behind the tasks that it must stop. */
-function isStopped() {
-  return process.permission?.has('fs.read', settings.stopFile) !== false && existsSync(settings.stopFile)
-}
-
-function isListening() {
-  return process.listenerCount('message') > 0
+/**
+ * A program can export a function for another purpose, and listen at any later time. So the export is the handler only
+ * if the module declares that, or if no listener can come because the process would end. @param {any} exported
+ */
+function serveExport(exported) {
+  const run = [exported, exported?.default].find((each) => typeof each === 'function')
+  // only a class has a prototype that cannot be replaced
+  if (!run || Reflect.getOwnPropertyDescriptor(run, 'prototype')?.writable === false) return
+  const serve = () => ((handler = run), process.channel?.ref(), post('ready'))
+  if (exported.telepathine === 'handler') return void serve()
+  post('exported')
+  // a program whose start-up has failed ends too: its Express app or its `main` must not get the tasks
+  if (run.length > 2 || (run.length === 0 && !/^$|default|handle/i.test(run.name))) return
+  // the app's own listener for this event may begin further work, so only the second event counts
+  process.once('beforeExit', () => setImmediate(() => process.once('beforeExit', (code) => code === 0 && serve())))
 }
 
 /** @param {Order} order */
 function receive(order) {
   const { $telepathine: kind, id } = order
-  if (kind === 'task' && isStopped()) return undefined
-  if (kind === 'task') return isListening() || !handler || hasTracking ? deliver(order) : void call(handler, order)
+  if (kind === 'task') return isStopped() || (handler ? call(handler, order) : deliver(order))
   if (kind === 'flush') return post('flushed')
   if (kind === 'sources') return post('sources', { files: hasThreads ? undefined : loadedFiles() })
-  const running = calls.get(id)
-  if (kind === 'more') return running?.more()
-  if (!running) return cancel(id, kind === 'forget')
-  running.gone.abort()
-  running.more()
+  if (!handler) return cancel(id, kind === 'forget')
+  if (kind !== 'more') calls.get(id)?.gone.abort()
+  calls.get(id)?.more()
   // with one task at a time, the next one waits until the handler has returned
-  return settings.isSerial || post('dropped', { id })
+  return kind === 'more' || (isSerial && calls.has(id)) || post('dropped', { id })
 }
 
 // ---- An exported handler: the answer is its return value.
@@ -180,7 +136,7 @@ function receive(order) {
 /** @type {Map<number, { gone: AbortController, more: () => void }>} */
 const calls = new Map()
 
-/** @param {Function} run @param {TaskOrder} order */
+/** @param {Function} run @param {Order} order */
 async function call(run, { id, streams, input }) {
   const gone = new AbortController()
   let [ahead, resume] = [0, ignore]
@@ -188,11 +144,11 @@ async function call(run, { id, streams, input }) {
   try {
     const result = await run(input, { signal: gone.signal })
     const isStream = result?.[Symbol.asyncIterator] || result?.[Symbol.toStringTag] === 'Generator'
-    const values = isStream ? (result[Symbol.asyncIterator]?.() ?? result) : [result].filter(isDefined).values()
+    const single = result === undefined ? [] : [result]
+    const values = isStream ? (result[Symbol.asyncIterator]?.() ?? result) : single.values()
     let step = await values.next()
     try {
-      for (; !step.done && !gone.signal.aborted; step = await values.next()) {
-        if (!streams) break
+      for (; streams && !step.done && !gone.signal.aborted; step = await values.next()) {
         post('yielded', { id, value: step.value })
         if (++ahead >= aheadMax) await new Promise((resolve) => (resume = () => resolve(undefined)))
       }
@@ -204,40 +160,51 @@ async function call(run, { id, streams, input }) {
     if (!gone.signal.aborted) post('failed', { id, ...describe(error) })
   }
   calls.delete(id)
-  if (gone.signal.aborted && settings.isSerial) post('dropped', { id })
+  if (gone.signal.aborted && isSerial) post('dropped', { id })
 }
 
 // ---- A listener: a message answers the task in whose asynchronous context it is sent.
 
 /** Bounded by the app's concurrency. @type {Map<number, Task>} */
 const open = new Map()
-/** Tasks that arrived while the app had no listener. @type {Map<number, TaskOrder>} */
+/** Open tasks whose listener began no operation, so that no code can run in their context. @type {Set<Task>} */
+const lost = new Set()
+/** Tasks that arrived while the app had no listener. @type {Map<number, Order>} */
 const unheard = new Map()
-/** Messages that may not be the answers of a task, and the rivals that may own them. */
-const held = /** @type {Map<Task, { messages: Message[], rivals: Set<Task>, since: number }>} */ (new Map())
-let hasTracking = false
 /** What an app with one task at a time has shown. `owed`: a cancelled task whose answer may still come. */
 /** @type {{ sendsNews?: boolean, answersElsewhere?: boolean, keepsContext?: boolean, owed?: Task | undefined }} */
 const serial = {}
+/** The latest task, and its operations: a timer or handle, or undefined for one that calls back once. */
+/** @type {{ task: Task, limitMs: number, holdUntil?: number, count: number, pending: Map<number, any> }} */
+let work
+const hook = createHook({
+  init(id, type, _, resource) {
+    if (current.getStore()?.task !== work.task || type === 'FSREQPROMISE' || type.startsWith('FILEHANDLE')) return
+    work.pending.set(id, singleUse.test(type) ? undefined : resource)
+    // following every promise of a long task would triple its cost
+    if (++work.count === countMax) hook.disable()
+  },
+  after: (id) => void (work.pending.get(id) ?? work.pending.delete(id)),
+  promiseResolve: (id) => void work.pending.delete(id),
+})
 
-/** @param {TaskOrder} order */
+/** @param {Order} order */
 function deliver(order) {
-  const { id, streams, input } = order
-  unheard.set(id, order)
-  if (!isListening()) return
-  unheard.delete(id)
-  if (!hasTracking) followChannels()
-  hasTracking = true
+  if (!isListening()) return void unheard.set(order.id, order)
+  unheard.delete(order.id)
+  if (!work) followChannels()
   /** @type {Task} */
-  const task = { id, streams, state: 'open', gone: new AbortController() }
-  open.set(id, task)
-  if (settings.isSerial) operations.follow(task)
+  const task = { order, state: 'open', gone: new AbortController(), held: [] }
+  open.set(order.id, task)
+  work = { task, limitMs: (order.deadline ?? Infinity) - Date.now(), count: 0, pending: new Map() }
+  hook.enable()
   try {
-    current.run({ task }, () => Reflect.apply(emit, process, ['message', input, undefined]))
+    current.run({ task }, () => Reflect.apply(emit, process, ['message', order.input, undefined]))
   } catch (error) {
-    report({ task }, error)
-    throw error
+    throw (current.run({ task }, report, error), error)
   }
+  if (!isSerial) hook.disable()
+  if (!isSerial && work.count === 0 && mayOwn(task)) lost.add(task)
 }
 
 /** Returns a function like `process.send` that answers the present task, wherever it is called. */
@@ -245,113 +212,98 @@ function forTask() {
   const { task } = current.getStore() ?? {}
   if (!task) throw new Error('process.send.forTask() must be called in the listener of the event message')
   task.isNamed = true
-  const reply = sender((value, rest) => answer(task, { value, isEnd: false }, rest))
-  const end = (/** @type {unknown} */ value) => void answer(task, { value, isEnd: true })
-  return Object.assign(reply, { end, signal: task.gone.signal })
+  return Object.assign(sender(answer.bind(undefined, task)), { signal: task.gone.signal })
 }
 
 /** Finds the task of a message from `process.send`. @param {Message} message @param {any[]} rest */
 function route(message, rest) {
   const { task, channel } = current.getStore() ?? {}
   if (task?.state === 'open' && !(channel && task.isNamed)) {
-    task.hasSent = true
-    serial.keepsContext = true
-    if (settings.isSerial) return publishHeld(task), answer(task, message, rest)
+    task.hasSent = serial.keepsContext = true
+    if (isSerial) return publishHeld(task), answer(task, message, rest)
     // the input of a shared channel has the context of the task that opened it, whichever task it is for
-    const rivals = [...(channel?.writers ?? [])].filter((each) => each !== task && mayOwn(each))
-    return rivals.length > 0 || held.has(task) ? hold(task, message, rest, rivals) : answer(task, message, rest)
+    for (const writer of channel?.writers ?? []) if (mayOwn(writer)) (task.rivals ??= new Set()).add(writer)
+    return task.rivals ? hold(task, message, rest) : answer(task, message, rest)
   }
   const late = serial.owed ?? (task?.state === 'cancelled' && !channel ? task : undefined)
   if (late) return answer(late, message, rest)
-  const [only] = settings.isSerial ? open.values() : []
-  if (!only || only.isNamed || (task && !channel && only.hasSent)) {
-    serial.sendsNews ||= hasTracking && !message.isEnd
-    return publish(message, rest)
-  }
-  const isCertain = channel?.last === only || (serial.answersElsewhere && !serial.sendsNews) || !operations.isBusy()
-  if (isCertain) return release(only), answer(only, message, rest)
-  if (!held.has(only)) current.run(undefined, () => setImmediate(() => awaitOwnAnswer(only)))
-  else if (!only.streams && !message.isEnd) serial.sendsNews = true
-  return hold(only, message, rest, [])
+  const [only] = isSerial ? open.values() : []
+  if (only && !only.isNamed && (!task || channel || !only.hasSent)) return hold(only, message, rest)
+  serial.sendsNews ||= work && !message.isEnd
+  // the message may be the answer of a lost task, which can get no other
+  for (const each of lost) fail(each)
+  return publish(message, rest)
 }
 
 /** Sends a message whose task is known. @param {Task} task @param {Message} message @param {any[]} rest */
 function answer(task, message, rest = [ignore]) {
   if (task.state === 'done') return publish(message, rest)
-  const { value, isEnd } = message
-  const isOpen = task.state === 'open'
-  if (!isOpen && task.streams && !isEnd) post('late')
-  const result = isOpen ? transmit(isEnd ? 'end' : 'answer', { id: task.id, value }, rest) : accepted(rest)
-  if (task.streams && !isEnd) return result
-  if (task === serial.owed) acknowledge(task.id)
-  close(task, 'done')
+  const { id, streams } = task.order
+  const isLast = !streams || message.isEnd
+  if (task.state === 'cancelled' && !isLast) return post('late'), accepted(rest)
+  const result = transmit(message.isEnd ? 'end' : 'answer', { id, value: message.value }, rest)
+  if (isLast && task === serial.owed) acknowledge(id)
+  if (isLast) close(task, 'done')
   return result
 }
 
-/** @param {Message} message @param {any[]} rest */
-function publish({ value, isEnd }, rest = [ignore]) {
-  return isEnd || transmit('news', { value }, rest)
-}
-
-/** Whether a task that wrote to a channel may be waiting for its input. @param {Task} task */
-function mayOwn(task) {
-  return task.state !== 'done' && !task.isNamed && !task.hasSent
-}
-
-/** @param {Task} task @param {Message} message @param {any[]} rest @param {Task[]} rivals */
-function hold(task, { value, isEnd }, rest, rivals) {
-  const doubt = held.get(task) ?? { messages: [], rivals: new Set(), since: performance.now() }
-  if (!held.has(task) && task.streams) post('held', { id: task.id })
-  held.set(task, doubt)
-  for (const rival of rivals) doubt.rivals.add(rival)
-  // more than one task's answer, while a rival has none, shows that the context works for both
-  const isSurplus = task.streams ? doubt.messages.at(-1)?.isEnd : doubt.messages.length > 0 && !isEnd
+/** Keeps a message until its task is known. @param {Task} task @param {Message} message @param {any[]} rest */
+function hold(task, message, rest) {
+  const { held, order, rivals = [] } = task
+  const isCertain = isSerial && current.getStore()?.channel?.last === task
+  if (isCertain || !isDoubtful(task)) return release(task), answer(task, message, rest)
+  const check = () => task.held === held && (isDoubtful(task) ? setTimeout(check, 5) : release(task))
+  if (held.length === 0) outside(() => (post('held', { id: order.id }), setImmediate(check)))
+  // more than one task's answer shows that the context also sends news, or works for a rival
+  const isSurplus = order.streams ? held.at(-1)?.isEnd : held.length > 0 && !message.isEnd
   // the app may change the value once `send` has returned
-  const copy = settings.isJSON ? JSON.parse(JSON.stringify({ value })) : cloneOf({ value })
-  if (doubt.messages.push({ value: copy.value, isEnd }) > countMax && settings.isSerial) publishHeld(task)
-  else if (!settings.isSerial && (isSurplus || doubt.messages.length > countMax)) fail([task, ...doubt.rivals])
-  else if (rivals.some(({ state }) => state === 'cancelled')) fail([task])
+  const isFull = held.push(isJSON ? JSON.parse(JSON.stringify(message)) : deserialize(serialize(message))) > countMax
+  serial.sendsNews ||= isSurplus === true
+  if (isSerial && isFull) publishHeld(task)
+  if (!isSerial && (isSurplus || isFull)) for (const each of [task, ...rivals]) fail(each)
   return accepted(rest)
 }
 
-/** With one task at a time: held messages are the answers, unless the task answers by itself. @param {Task} task */
-function awaitOwnAnswer(task) {
-  const { since } = held.get(task) ?? {}
-  if (since === undefined) return
-  const isOverdue = !serial.sendsNews && performance.now() - since > holdMs
-  serial.answersElsewhere ||= isOverdue
-  if (operations.isBusy() && !isOverdue) setTimeout(() => awaitOwnAnswer(task), 5)
-  else release(task)
+/** Whether a held message may still turn out to be a rival's answer, or news. @param {Task} task */
+function isDoubtful(task) {
+  for (const rival of task.rivals ?? []) {
+    if (!mayOwn(rival)) task.rivals?.delete(rival)
+    else if (rival.state === 'cancelled') fail(task)
+  }
+  if (task.rivals || serial.sendsNews) return task.rivals ? task.rivals.size > 0 : isBusy()
+  // an operation that never ends must not cost the task its answer
+  const { deadline } = task.order
+  work.holdUntil ??= Date.now() + (deadline ? 0.8 * (deadline - Date.now()) : 60_000)
+  serial.answersElsewhere ||= Date.now() > work.holdUntil
+  return !serial.answersElsewhere && isBusy(work.limitMs)
 }
 
-/** Sends the held messages of a task as its answers. @param {Task} task */
+/** @param {Task} task */
 function release(task) {
-  const { messages = [] } = held.get(task) ?? {}
-  held.delete(task)
-  for (const message of messages) answer(task, message)
+  const { held } = task
+  task.held = []
+  serial.answersElsewhere ||= held.length > 0 && !serial.keepsContext
+  for (const message of held) answer(task, message)
 }
 
 /** @param {Task} task */
 function publishHeld(task) {
-  serial.sendsNews ||= held.has(task)
-  for (const message of held.get(task)?.messages ?? []) publish(message)
-  held.delete(task)
+  serial.sendsNews ||= task.held.length > 0
+  for (const message of task.held) publish(message)
+  task.held = []
 }
 
-/** @param {Task[]} tasks */
-function fail(tasks) {
-  const failed = tasks.filter(({ state }) => state === 'open')
-  for (const { id } of failed) post('uncertain', { id })
-  // the input of the channel for these tasks may still come, so they remain rivals
-  for (const task of failed) close(task, 'cancelled')
+/** The input of a channel for this task may still come, so it remains a rival. @param {Task} task */
+function fail(task) {
+  if (task.state === 'open') post('uncertain', { id: task.order.id }), close(task, 'cancelled')
 }
 
 /** @param {number} id @param {boolean} isIdle whether a pause has ended the task's stream */
 function cancel(id, isIdle) {
   const task = open.get(id)
   unheard.delete(id)
-  const mayAnswerElsewhere = !serial.keepsContext || task?.usesThread || !operations.isBusy()
-  if (task && settings.isSerial && !isIdle && !task.isNamed && mayAnswerElsewhere) serial.owed = task
+  const mayAnswerElsewhere = task && !task.isNamed && (!serial.keepsContext || task.usesThread || !isBusy())
+  if (isSerial && !isIdle && mayAnswerElsewhere) serial.owed = task
   else if (!isIdle) acknowledge(id)
   if (task) close(task, isIdle ? 'done' : 'cancelled')
   task?.gone.abort()
@@ -359,47 +311,21 @@ function cancel(id, isIdle) {
 
 /** Also shows the peer that the app is not stuck in a loop. @param {number} id */
 function acknowledge(id) {
-  if (serial.owed?.id === id) serial.owed = undefined
+  if (serial.owed?.order.id === id) serial.owed = undefined
   post('dropped', { id })
 }
 
 /** @param {Task} task @param {'done' | 'cancelled'} state */
 function close(task, state) {
-  task.state = state
-  open.delete(task.id)
-  held.delete(task)
-  for (const [other, { rivals }] of held) {
-    if (!rivals.delete(task)) continue
-    if (state === 'cancelled' && !task.hasSent) fail([other])
-    else if (rivals.size === 0) release(other)
-  }
+  Object.assign(task, { state, held: [] })
+  open.delete(task.order.id)
+  lost.delete(task)
 }
 
-/** With one task at a time: the asynchronous operations that the running task has begun. */
-const operations = {
-  /** A timer or handle, or undefined for an operation that calls back once. @type {Map<number, any>} */
-  pending: new Map(),
-  count: 0,
-  /** @type {Task | undefined} */
-  task: undefined,
-  hook: createHook({
-    init(id, type, _, resource) {
-      if (!operations.task || current.getStore()?.task !== operations.task) return
-      if (type === 'FSREQPROMISE' || type.startsWith('FILEHANDLE')) return
-      operations.pending.set(id, singleUse.test(type) ? undefined : resource)
-      // following every promise of a long task would triple its cost
-      if (++operations.count === countMax) operations.hook.disable()
-    },
-    after: (id) => void (operations.pending.get(id) ?? operations.pending.delete(id)),
-    promiseResolve: (id) => void operations.pending.delete(id),
-  }),
-  /** @param {Task} task */
-  follow(task) {
-    Object.assign(this, { task, count: 0, pending: new Map() }).hook.enable()
-  },
-  isBusy() {
-    return this.count >= countMax || [...this.pending.values()].some((each) => each?._destroyed !== true)
-  },
+/** Whether code may still run in the context of the latest task. A timer of over `limitMs` fires too late to count. */
+function isBusy(limitMs = Infinity) {
+  const isPending = (/** @type {any} */ each) => each?._destroyed !== true && !(each?._idleTimeout > limitMs)
+  return work.count >= countMax || [...work.pending.values()].some(isPending)
 }
 
 /** Notes which tasks write to a thread, socket or child process, and marks the context of its input. */
@@ -408,8 +334,12 @@ function followChannels() {
   const channels = new WeakMap()
   /** The output of a child process, by its input. @type {WeakMap<object, object>} */
   const outputs = new WeakMap()
-  /** @param {any} source @param {Task} task */
-  const wrote = (source, task) => {
+  const wrote = (/** @type {any} */ target) => {
+    const { task } = current.getStore() ?? {}
+    // Node.js gives a reused HTTP connection the context of its new request
+    if (task?.state !== 'open' || target._httpMessage || target._isStdio) return
+    task.usesThread ||= target instanceof Worker
+    const source = outputs.get(target) ?? target
     const channel = channels.get(source) ?? { writers: new Set(), last: task }
     for (const each of channel.writers) {
       if (mayOwn(each) && channel.writers.size <= countMax) break
@@ -434,55 +364,38 @@ function followChannels() {
       return noted(this), result
     }
   }
-  const note = (/** @type {any} */ source) => {
-    const { task } = current.getStore() ?? {}
-    // Node.js gives a reused HTTP connection the context of its new request
-    if (task?.state !== 'open' || source._httpMessage || source._isStdio) return
-    task.usesThread ||= source instanceof Worker
-    wrote(outputs.get(source) ?? source, task)
-  }
-  after(Worker.prototype, 'postMessage', note)
-  after(require('node:net').Socket.prototype, 'write', note)
+  after(Worker.prototype, 'postMessage', wrote)
+  after(require('node:net').Socket.prototype, 'write', wrote)
   after(require('node:child_process').ChildProcess.prototype, 'spawn', (child) => {
-    if (child.send) after(child, 'send', note)
+    if (child.send) after(child, 'send', wrote)
     if (child.stdin && child.stdout) outputs.set(child.stdin, child.stdout)
   })
-  // created on first use, they would count as operations of the first task that prints
-  void [process.stdout, process.stderr]
+  // the pipes are created on first use, and would count as operations of the first task that prints
+  activeResources()
 }
 
 // ---- The process and its peer.
 
-/** @param {string} kind @param {object} fields @param {any[]} rest further arguments of `process.send` */
-function transmit(kind, fields, rest) {
-  return current.run(undefined, () => sendRaw({ $telepathine: kind, ...fields }, ...rest))
-}
-
-/** @param {string} kind */
-function post(kind, fields = {}) {
-  return process.connected && transmit(kind, fields, [ignore])
-}
-
-/** Returns a function with the arguments of `process.send`. @param {(value: unknown, rest: any[]) => boolean} send */
+/** Returns a function like `process.send`. @param {(message: Message, rest: any[]) => boolean} send */
 function sender(send) {
-  return (/** @type {any} */ message, /** @type {any[]} */ ...rest) => {
-    // the original function throws its own error for a missing message
-    if (message === undefined) return sendRaw(message, ...rest)
-    return send(message, rest.map((each) => (typeof each === 'function' ? AsyncResource.bind(each) : each)))
-  }
+  const bind = (/** @type {unknown} */ each) => (typeof each === 'function' ? AsyncResource.bind(Object(each)) : each)
+  // the original function throws its own error for a missing message
+  const first = (/** @type {any} */ value, /** @type {any[]} */ ...rest) =>
+    value === undefined ? sendRaw(value, ...rest) : send({ value }, rest.map(bind))
+  return Object.assign(first, { end: (/** @type {unknown} */ value) => void send({ value, isEnd: true }, [ignore]) })
 }
 
 /** Reports success to the app for a message that is not sent now. @param {any[]} rest */
 function accepted(rest) {
-  const callback = rest.at(-1)
-  if (typeof callback === 'function') current.run(undefined, () => setImmediate(() => callback(null)))
+  if (typeof rest.at(-1) === 'function') outside(() => setImmediate(rest.at(-1), null))
   return true
 }
 
-/** @param {Origin | undefined} origin @param {unknown} error */
-function report(origin, error) {
+/** @param {unknown} error */
+function report(error) {
+  const { task, channel } = current.getStore() ?? {}
   // an error that leaves the listener arrives a second time, without its task
-  if (error !== reported) post('threw', { id: origin?.channel ? undefined : origin?.task?.id, ...describe(error) })
+  if (error !== reported) post('threw', { id: channel ? undefined : task?.order.id, ...describe(error) })
   reported = error
 }
 
@@ -498,9 +411,7 @@ function loadedFiles() {
   try {
     const session = new (require('node:inspector').Session)()
     session.connect()
-    session.on('Debugger.scriptParsed', ({ params: { url } }) => {
-      if (url.startsWith('file:')) files.push(fileURLToPath(url))
-    })
+    session.on('Debugger.scriptParsed', ({ params: { url } }) => /^file:/.test(url) && files.push(fileURLToPath(url)))
     session.post('Debugger.enable')
     session.disconnect()
     return files.filter((file) => file !== __filename)
@@ -522,12 +433,23 @@ function endWithPeer() {
   // without --allow-worker, only the closed channel ends the app
   if (process.platform === 'win32' || process.permission?.has('worker') === false) return
   const kill = `setTimeout(() => process.kill(-process.pid, 'SIGKILL'), ${endMs})`
-  const code = `setInterval(() => process.ppid === ${settings.peer} || ${kill}, 500)`
+  const code = `setInterval(() => process.ppid === ${peer} || ${kill}, 500)`
   new Worker(code, { eval: true, execArgv: [], env: {} }).on('error', ignore).unref()
 }
 
-const cloneOf = (/** @type {object} */ value) => require('node:v8').deserialize(require('node:v8').serialize(value))
-const isDefined = (/** @type {unknown} */ value) => value !== undefined
+/** Runs code of the shim, which must not count as the work of a task. @template T @param {() => T} run */
+const outside = (run) => current.run(undefined, run)
+/** @param {string} kind @param {object} fields @param {any[]} rest further arguments of `process.send` */
+const transmit = (kind, fields, rest) => outside(() => sendRaw({ $telepathine: kind, ...fields }, ...rest))
+const post = (/** @type {string} */ kind, fields = {}) => process.connected && transmit(kind, fields, [ignore])
+/** @param {Message} message @param {any[]} rest */
+const publish = ({ value, isEnd }, rest = [ignore]) => isEnd || transmit('news', { value }, rest)
+/** Whether a task may be waiting for a message from another context. @param {Task} task */
+const mayOwn = (task) => task.state !== 'done' && !task.isNamed && !task.hasSent
+/** The peer creates this file to stop the app. An order would wait in the channel behind the tasks that it must stop. */
+const isStopped = () => process.permission?.has('fs.read', stopFile) !== false && existsSync(stopFile)
+const isListening = () => process.listenerCount('message') > 0
+const activeResources = () => (void [process.stdout, process.stderr], process.getActiveResourcesInfo())
 function ignore() {}
 
 // processes that the app forks must not load the shim: their parent is the app, which cannot read its messages

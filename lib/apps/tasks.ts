@@ -8,6 +8,8 @@ export interface TaskOptions {
   readonly streams: boolean
   /** Aborts when the caller no longer needs the task. */
   readonly signal: AbortSignal
+  /** Unix time in milliseconds at which the caller gives up; undefined: never. */
+  readonly deadline?: number | undefined
   /** Sends one of several answers to the caller. Rejects if too many are unread. */
   readonly emit: (value: unknown) => Promise<void>
 }

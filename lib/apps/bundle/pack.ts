@@ -6,7 +6,8 @@ import { Transform, type TransformCallback } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { tmpdir } from 'node:os'
 import { createGzip } from 'node:zlib'
-import { keyMark } from './secrets.js'
+import { markKeyFree } from './key-removal.js'
+import { keySearch } from './secrets.js'
 import { stage } from './stage.js'
 
 /** A packed app. */
@@ -23,8 +24,6 @@ export interface PackedApp {
   readonly unpackedBytes: number
   /** Number of files in the archive. */
   readonly files: number
-  /** Paths of the files that contain a private Ed25519 key, by its hash. `deployApp` refuses to ship its own key. */
-  readonly keyFiles?: Readonly<Record<string, string>>
   /** Paths that were left out: possible secrets, and `node_modules/.bin`. */
   readonly leftOut: readonly string[]
   /** Removes the archive and the copy. */
@@ -48,8 +47,8 @@ export async function packApp(
   try {
     const copy = join(place, 'app')
     const archive = join(place, 'app.tgz')
-    const secretKey = privateKey === undefined ? undefined : keyMark(privateKey)
-    const { files, emptyFolders, keyFiles, leftOut } = await stage(folder, copy, signal, secretKey)
+    const hasKey = privateKey === undefined ? undefined : keySearch(privateKey)
+    const { files, emptyFolders, leftOut } = await stage(folder, copy, signal, hasKey)
     const unpacked = new Counter()
     const packed = new Counter()
     // times and owners would make equal apps differ
@@ -61,14 +60,15 @@ export async function packApp(
     await pipeline(tar, unpacked, createGzip({ level: 6 }), packed, createWriteStream(archive), {
       ...(signal && { signal }),
     })
+    const { sha256 } = packed
+    if (privateKey !== undefined) markKeyFree(sha256, privateKey)
     return {
       archive,
       folder: copy,
-      sha256: packed.sha256,
+      sha256,
       bytes: packed.bytes,
       unpackedBytes: unpacked.bytes,
       files: files.length,
-      keyFiles,
       leftOut,
       [Symbol.asyncDispose]: remove,
     }

@@ -1,5 +1,6 @@
 /** What a deploy must not ship. */
-import { createHash, createPrivateKey } from 'node:crypto'
+import { createPrivateKey } from 'node:crypto'
+import { constants, gunzipSync } from 'node:zlib'
 
 /** Names of files and folders that are never deployed: secrets, repositories, leftovers. */
 export const secretName = new RegExp(
@@ -7,31 +8,80 @@ export const secretName = new RegExp(
     String.raw`|id_(rsa|dsa|ecdsa|ed25519)(\..*)?)$`,
 )
 
-/** A private Ed25519 key in PKCS #8 has a fixed beginning and 32 bytes. */
-const derStart = Buffer.from('302e020100300506032b657004220420', 'hex')
-const inBase64 = /MC4CAQAwBQYDK2VwBCIEI[A-Za-z0-9+/]{43}/g
+/** Whether the contents of a file have the signing key. */
+export type KeySearch = (data: Buffer) => boolean
 
-/** A PEM in base64 once more, as in Kubernetes secrets and CI variables. */
-const wrapped = /LS0tLS1CRUdJTiBQUklWQVRFIEtFWS0tLS0t[A-Za-z0-9+/\s]{90,200}/g
+/** The shortest needle has 16 bytes, so one of the words at this distance lies within it. */
+const stride = 12
+/** A file in gzip is searched up to this size, and through this number of layers. */
+const inflatedBytesMax = 256 << 20
+const layersMax = 2
 
-/** Identifies a private key without revealing it. Empty for a text that is no key. */
-export function keyMark(pem: string): string {
+/**
+ * Searches for the 32 secret bytes of a key, which each of its formats has: DER, PEM, JWK, OpenSSH. They are found raw,
+ * in hex or base64, after one further encoding of that text, and in gzip. Finds nothing for a text that is no key.
+ */
+export function keySearch(privateKey: string): KeySearch {
+  const words = new Map<number, [needle: Buffer, offset: number][]>()
+  for (const needle of needlesOf(privateKey)) {
+    for (let offset = 0; offset < stride; offset++) {
+      const word = needle.readInt32LE(offset) >> 2
+      words.set(word, [...(words.get(word) ?? []), [needle, offset]])
+    }
+  }
+  const search = (data: Buffer, layer: number): boolean => {
+    for (let at = 0; at + 4 <= data.length; at += stride) {
+      for (const [needle, offset] of words.get(data.readInt32LE(at) >> 2) ?? none) {
+        if (at >= offset && needle.equals(data.subarray(at - offset, at - offset + needle.length))) return true
+      }
+    }
+    return layer < layersMax && data[0] === 0x1f && data[1] === 0x8b && search(inflated(data), layer + 1)
+  }
+  return (data) => search(data, 0)
+}
+
+const none: readonly [Buffer, number][] = []
+
+/** A line break can cut an encoded key, but leaves one of its halves whole. */
+function needlesOf(privateKey: string): Buffer[] {
+  const secret = secretOf(privateKey)
+  if (secret.length === 0) return []
+  const texts = [secret.toString('hex'), secret.toString('hex').toUpperCase(), ...base64Of(secret)]
+  const nested = texts.flatMap((text) => [
+    text,
+    encodeURIComponent(text),
+    text.replaceAll('/', String.raw`\/`),
+    text.split('').join('\0'),
+    ...base64Of(Buffer.from(text)),
+  ])
+  // the first line of `openssl pkey -text`
+  const listed = secret.toString('hex', 0, 15).replaceAll(/..(?!$)/g, '$&:')
+  const forms = [secret, ...[...new Set([...nested, listed])].map((text) => Buffer.from(text))]
+  return forms.flatMap((form) => [form.subarray(0, form.length >> 1), form.subarray(form.length >> 1)])
+}
+
+function secretOf(privateKey: string): Buffer {
   try {
-    return markOf(createPrivateKey(pem).export({ type: 'pkcs8', format: 'der' }))
+    const key = createPrivateKey(privateKey)
+    return Buffer.from((key.asymmetricKeyType === 'ed25519' && key.export({ format: 'jwk' }).d) || '', 'base64url')
   } catch {
-    return ''
+    return Buffer.alloc(0)
   }
 }
 
-/** The marks of the private Ed25519 keys in a file: DER, or PEM as UTF-8, UTF-16 or base64, also in other text. */
-export function keysIn(data: Buffer): string[] {
-  if (data.subarray(0, derStart.length).equals(derStart)) return [markOf(data)]
-  const text = data.toString('latin1')
-  const found = (text.includes('M\0C\u00004\0') ? text.replaceAll('\0', '') : text).match(inBase64) ?? []
-  const inner = (text.match(wrapped) ?? []).flatMap((pem) => keysIn(Buffer.from(pem, 'base64')))
-  return [...found.map((key) => markOf(Buffer.from(key, 'base64'))), ...inner]
+/** Base64 encodes three bytes at a time, so bytes within other data have one of three spellings. */
+function base64Of(bytes: Buffer): string[] {
+  return [0, 1, 2].flatMap((start) => {
+    const groups = bytes.subarray(start, bytes.length - ((bytes.length - start) % 3))
+    return [groups.toString('base64'), groups.toString('base64url')]
+  })
 }
 
-function markOf(der: Buffer): string {
-  return createHash('sha256').update(der.subarray(0, 48)).digest('hex')
+/** Empty for data that is damaged or too large. */
+function inflated(data: Buffer): Buffer {
+  try {
+    return gunzipSync(data, { maxOutputLength: inflatedBytesMax, finishFlush: constants.Z_SYNC_FLUSH })
+  } catch {
+    return Buffer.alloc(0)
+  }
 }

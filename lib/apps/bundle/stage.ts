@@ -3,12 +3,10 @@ import { basename, dirname, join, posix, sep } from 'node:path'
 import { TelepathineError } from '../../common/errors.js'
 import { pathFault } from '../../files/name.js'
 import { archiveLimits } from './manifest.js'
-import { keysIn, secretName } from './secrets.js'
+import { type KeySearch, secretName } from './secrets.js'
 
 /** What package managers and build tools keep in `node_modules` for themselves. */
 const toolState = /^\.(pnpm.*|store|cache|vite.*|ignored|package-lock\.json|modules\.yaml|yarn-.*)$/
-/** Larger files are not searched for keys. */
-const searchedBytesMax = 64 << 20
 
 /** Contents of a copy. */
 export interface Staged {
@@ -16,8 +14,6 @@ export interface Staged {
   readonly files: readonly string[]
   /** Paths of the folders that are empty in the copy, sorted. */
   readonly emptyFolders: readonly string[]
-  /** Paths of the files that contain a private key, by its mark. */
-  readonly keyFiles: Readonly<Record<string, string>>
   /** Paths that were left out: possible secrets, and links to programs of packages. */
   readonly leftOut: readonly string[]
   readonly bytes: number
@@ -28,14 +24,14 @@ export interface Staged {
  * where each finds its dependencies beside it. In the copy they move to the package's own `node_modules`. Declared
  * dependencies that lie above the folder move into it.
  *
- * @param secretKey the mark of a key; files that contain it are left out
+ * @param hasKey finds the files that contain the signing key; they are left out
  * @throws TelepathineError `ERR_VALUE` for files that cannot be copied, `ERR_TOO_LARGE`
  */
-export async function stage(folder: string, to: string, signal?: AbortSignal, secretKey?: string): Promise<Staged> {
-  const staging = new Staging(to, signal, secretKey)
+export async function stage(folder: string, to: string, signal?: AbortSignal, hasKey?: KeySearch): Promise<Staged> {
+  const staging = new Staging(to, signal, hasKey)
   await staging.packageAt(await realpath(folder), '', new Map())
-  const { files, emptyFolders, keyFiles, leftOut, bytes } = staging
-  return { files: files.sort(), emptyFolders: emptyFolders.sort(), keyFiles, leftOut: leftOut.sort(), bytes }
+  const { files, emptyFolders, leftOut, bytes } = staging
+  return { files: files.sort(), emptyFolders: emptyFolders.sort(), leftOut: leftOut.sort(), bytes }
 }
 
 /** Real paths of the packages that a folder of the copy can import, by name. */
@@ -45,14 +41,13 @@ class Staging {
   readonly files: string[] = []
   readonly leftOut: string[] = []
   readonly emptyFolders: string[] = []
-  readonly keyFiles: Record<string, string> = {}
   bytes = 0
-  readonly #secretKey: string | undefined
+  readonly #hasKey: KeySearch | undefined
   readonly #to: string
   readonly #signal: AbortSignal | undefined
 
-  constructor(to: string, signal: AbortSignal | undefined, secretKey: string | undefined) {
-    this.#secretKey = secretKey
+  constructor(to: string, signal: AbortSignal | undefined, hasKey: KeySearch | undefined) {
+    this.#hasKey = hasKey
     this.#to = to
     this.#signal = signal
   }
@@ -116,9 +111,8 @@ class Staging {
     this.#signal?.throwIfAborted()
     const fault = pathFault(path) ?? archiveFault(path)
     if (fault !== undefined) throw new TelepathineError('ERR_VALUE', `${path} ${fault}: it cannot be packed`)
-    const keys = size > searchedBytesMax ? [] : keysIn(await readFile(real))
-    if (keys.some((key) => key === this.#secretKey)) return void this.leftOut.push(path)
-    for (const key of keys) this.keyFiles[key] = path
+    const isSearched = this.#hasKey !== undefined && size < archiveLimits.unpackedBytes
+    if (isSearched && this.#hasKey(await readFile(real))) return void this.leftOut.push(path)
     this.bytes += size
     this.files.push(path)
     if (this.bytes > archiveLimits.unpackedBytes || this.files.length > archiveLimits.files) {

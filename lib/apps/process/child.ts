@@ -11,6 +11,7 @@ import { packagedProgram } from '../../common/packaged.js'
 import { MemoryWatch } from './memory.js'
 import { OutputLines } from './output-lines.js'
 import type { AppSpec } from '../bundle/spec.js'
+import type { TaskOptions } from '../tasks.js'
 
 const log = createDebug('telepathine:apps')
 
@@ -47,8 +48,10 @@ export type ChildMessage =
   | { readonly $telepathine: 'loading' }
   /** The app has loaded, but may take no tasks. */
   | { readonly $telepathine: 'started' }
-  /** The app takes tasks. */
-  | { readonly $telepathine: 'ready' }
+  /** The app exports a function, and does not declare it as its handler. */
+  | { readonly $telepathine: 'exported' }
+  /** The app takes tasks. `isEarly`: its module has not finished. */
+  | { readonly $telepathine: 'ready'; readonly isEarly?: boolean }
   /** A value of an exported handler. The order `more` confirms it. */
   | { readonly $telepathine: 'yielded'; readonly id: number; readonly value: unknown }
   /** An exported handler threw. The process goes on. */
@@ -69,7 +72,10 @@ export type ChildMessage =
 
 /** A message to an app's process. */
 export type ChildOrder =
-  | { readonly $telepathine: 'task'; readonly id: number; readonly streams: boolean; readonly input: unknown }
+  | ({ readonly $telepathine: 'task'; readonly id: number; readonly input: unknown } & Pick<
+      TaskOptions,
+      'streams' | 'deadline'
+    >)
   /** The caller no longer needs the task. */
   | { readonly $telepathine: 'cancel'; readonly id: number }
   /** A pause has ended the task's stream. */

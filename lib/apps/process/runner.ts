@@ -7,6 +7,7 @@ import { AppChild, type AppError, type ChildMessage } from './child.js'
 import { hasChangedSince } from '../bundle/fingerprint.js'
 import { findNode } from './node.js'
 import { RestartBackoff } from './restart-backoff.js'
+import { addressIn } from './addresses.js'
 import type { AppSpec } from '../bundle/spec.js'
 import { Tasks, type TaskOptions } from '../tasks.js'
 
@@ -77,6 +78,10 @@ const restartWaitMsMax = 2_000
 const undelivered = Symbol('undelivered')
 
 const mixRemedy = 'export the handler, or call process.send.forTask() in the listener and answer with its result'
+const undeclaredNotice =
+  'its exported function gets no tasks, because the app may be a program that listens for messages later. ' +
+  "If the function is the handler, add `export const telepathine = 'handler'`, " +
+  "or in CommonJS `module.exports.telepathine = 'handler'`"
 
 type Thrown = Extract<ChildMessage, { $telepathine: 'threw' }>
 
@@ -116,7 +121,10 @@ export class AppRunner {
   /** Whether the present process takes tasks, and whether any has. */
   #takesTasks = false
   #hasTakenTasks = false
-  #isPlaceTaken = false
+  /** Whether the present process exports a function that it does not declare as its handler. */
+  #hasExport = false
+  /** The last words of the process, if they say that another process holds its port or lock. */
+  #taken: string | undefined
   /** Start of the present process, unix ms. */
   #launchedAt = 0
   #sources: ((files: readonly string[] | undefined) => void) | undefined
@@ -168,7 +176,17 @@ export class AppRunner {
 
   /** Whether the last words of the app say that another process holds its port or lock. */
   get isPlaceTaken(): boolean {
-    return this.#isPlaceTaken
+    return this.#taken !== undefined
+  }
+
+  /** The port or the path of the socket that was taken; undefined if the last words name none. */
+  get takenAddress(): number | string | undefined {
+    return addressIn(this.#taken ?? '')
+  }
+
+  /** Why the app takes no tasks although it may be meant to. */
+  get notice(): string | undefined {
+    return this.#hasExport && !this.#takesTasks ? undeclaredNotice : undefined
   }
 
   /** Whether the next restart is so far away that other peers should do the tasks. */
@@ -210,16 +228,16 @@ export class AppRunner {
         await this.#until(() => this.#isReady, options.signal)
       }
       try {
-        return await this.#tasks.add(options, (id) => this.#send(id, input, options.streams))
+        return await this.#tasks.add(options, (id) => this.#send(id, input, options))
       } catch (error) {
         if (error !== undelivered) throw error
       }
     }
   }
 
-  #send(id: number, input: unknown, streams: boolean): void {
+  #send(id: number, input: unknown, { streams, deadline }: TaskOptions): void {
     try {
-      this.#child?.send({ $telepathine: 'task', id, streams, input }, () => this.#undelivered.add(id))
+      this.#child?.send({ $telepathine: 'task', id, streams, deadline, input }, () => this.#undelivered.add(id))
     } catch (error) {
       const { serialization } = this.spec.config
       const rule = `a task for ${this.spec.name} must fit into a ${serialization} message`
@@ -268,13 +286,14 @@ export class AppRunner {
     this.#threw = undefined
     this.#isReplaced = false
     this.#isUseful = false
-    this.#isPlaceTaken = false
+    this.#hasExport = false
+    this.#taken = undefined
     this.#launchedAt = this.#clock.wall()
     this.#change('starting')
     const child: AppChild = new AppChild(this.#node, this.spec, this.#variables, this.#clock, {
       message: (message) => this.#receive(message),
       printed: (line) => {
-        this.#isPlaceTaken ||= !this.#takesTasks && takenPattern.test(line)
+        if (!this.#takesTasks && this.takenAddress === undefined && takenPattern.test(line)) this.#taken = line
         this.#owner.printed(line)
       },
       ended: (how) => this.#ended(how),
@@ -306,9 +325,17 @@ export class AppRunner {
       case 'loading':
         this.#cancelTimer = this.#clock.after(settleMs, () => this.#child?.hasExited === false && this.#started())
         return
+      case 'exported':
+        this.#hasExport = true
+        return
       case 'started':
-        return this.#started()
+        if (this.notice !== undefined) this.#hint(this.notice)
+        return this.#state === 'running' && this.notice !== undefined ? this.#change('running') : this.#started()
       case 'ready':
+        if (message.isEarly === true)
+          this.#hint(
+            'it gets tasks although its module has not finished: if it is still starting, add the listener last',
+          )
         return this.#beginTasks()
       case 'yielded':
         this.#isUseful = true
@@ -335,7 +362,7 @@ export class AppRunner {
         return this.#hint('answers to a cancelled stream are dropped: stop when process.send.signal aborts')
       case 'threw':
         this.#threw = message
-        this.#isPlaceTaken = takenPattern.test(`${message.code} ${message.message}`)
+        this.#taken = [`${message.code} ${message.message}`].find((words) => takenPattern.test(words))
         // the process is about to end, which may take a while
         if (this.#state === 'starting') this.#cancelTimer?.()
         return
@@ -393,11 +420,12 @@ export class AppRunner {
 
   #ended(how: string): void {
     this.#cancelTimer?.()
+    const notice = how === 'exit code 0' && this.notice !== undefined ? `; ${this.notice}` : ''
     this.#child = undefined
-    this.#takesTasks = false
+    this.#takesTasks = this.#hasExport = false
     this.#sources?.([])
     const threw = this.#threw
-    const why = threw ? `${how}: ${threw.name}: ${threw.message}` : how
+    const why = threw ? `${how}: ${threw.name}: ${threw.message}` : how + notice
     this.#failTasks(threw, why)
     if (this.#state === 'stopped') return
     log('%s ended: %s', this.spec.name, why)

@@ -4,6 +4,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { JobCall } from '../../work/jobs/job-call.js'
 import type { Dispatcher, Withdraw } from '../../work/index.js'
 import { type AppCode, type Catalog, VersionMissing } from '../bundle/catalog.js'
+import { mayHold } from './addresses.js'
 import { Recovery } from './recovery.js'
 import { RestartBackoff } from './restart-backoff.js'
 import { AppRunner, type RunnerOptions, type RunnerOwner } from './runner.js'
@@ -277,6 +278,8 @@ export class Slot {
     } catch (error) {
       await runner.stop()
       if (signal.aborted || !runner.isPlaceTaken || !this.#runner) throw error
+      // stopping the old version does not free an address that a third program holds
+      if (!(await mayHold(this.#runner.pid, runner.takenAddress))) throw error
     } finally {
       signal.removeEventListener('abort', stop)
     }
@@ -333,8 +336,8 @@ export class Slot {
     this.#withdraw ??= work.serve(
       serviceOf(this.app),
       (input: unknown, call) => {
-        const { streams, signal } = call
-        const options = { streams, signal, emit: (value: unknown) => call.emit(value) }
+        const { streams, signal, deadline } = call
+        const options = { streams, signal, deadline, emit: (value: unknown) => call.emit(value) }
         return this.#perform(input, options, call instanceof JobCall ? call.delivery.token : undefined)
       },
       {
@@ -411,7 +414,9 @@ export class Slot {
   }
 
   #publish(change: Partial<Standing>): void {
-    this.#standing = { ...this.#standing, ...change }
+    const { notice: _, ...standing } = { ...this.#standing, ...change }
+    const notice = standing.state === 'running' ? this.#runner?.notice : undefined
+    this.#standing = { ...standing, ...(notice !== undefined && { notice }) }
     this.#owner.publish(this.app, this.#standing)
   }
 }

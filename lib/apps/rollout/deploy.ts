@@ -1,11 +1,11 @@
 import { createReadStream } from 'node:fs'
 import { Readable } from 'node:stream'
 import { systemClock } from '../../common/time/clock.js'
-import { TelepathineError } from '../../common/errors.js'
 import { OptionReader } from '../../common/options.js'
+import { warnOnce } from '../../common/warnings.js'
 import { manifestHash, type Manifest, signManifest, type SignedManifest } from '../bundle/manifest.js'
 import type { PackedApp } from '../bundle/pack.js'
-import { keyMark } from '../bundle/secrets.js'
+import { removeKey } from '../bundle/key-removal.js'
 import { AppRunner } from '../process/runner.js'
 import { findApp } from '../bundle/spec.js'
 
@@ -45,15 +45,24 @@ const deployOptions = new OptionReader<DeployOptions>(['app', 'version', 'cluste
 /**
  * Signs a packed app. For a rollback, `packed` comes from an earlier manifest and has no archive: peers still have it.
  *
- * @throws TelepathineError `ERR_OPTION` if the key is not an Ed25519 key, `ERR_DENIED` if the archive contains it
+ * Files that contain the key are removed from the archive and named in a warning; `packed` gets the new figures. That
+ * search blocks the process, unless `packApp` has been given the key.
+ *
+ * @throws TelepathineError `ERR_OPTION` if the key is not an Ed25519 key
  */
 export function deployApp(
-  packed: Pick<Manifest, 'sha256' | 'bytes' | 'unpackedBytes' | 'files'> &
-    Partial<Pick<PackedApp, 'archive' | 'keyFiles'>>,
+  packed: Pick<Manifest, 'sha256' | 'bytes' | 'unpackedBytes' | 'files'> & Partial<Pick<PackedApp, 'archive'>>,
   options: DeployOptions,
 ): Deployment {
   const { app, version, cluster, privateKey, expires } = deployOptions.read(options)
-  const { sha256, bytes, unpackedBytes, files, archive } = packed
+  const { archive } = packed
+  const removal = archive === undefined ? undefined : removeKey({ ...packed, archive }, privateKey)
+  const { sha256, bytes, unpackedBytes, files } = removal?.figures ?? packed
+  if (removal) for (const [name, value] of Object.entries(removal.figures)) Reflect.set(packed, name, value)
+  if (removal && removal.paths.length > 0) {
+    const cause = `${app} is deployed without the files that contain its signing key: ${removal.paths.join(', ')}`
+    warnOnce(cause, cause, 'ERR_DENIED')
+  }
   const manifest: Manifest = {
     app,
     version,
@@ -65,11 +74,6 @@ export function deployApp(
     ...(expires !== undefined && { expires }),
   }
   const signed = signManifest(manifest, privateKey)
-  const keyFile = packed.keyFiles?.[keyMark(privateKey)]
-  if (keyFile !== undefined) {
-    const remedy = 'move it out of the folder, or pass it to packApp() as privateKey'
-    throw new TelepathineError('ERR_DENIED', `the app must not contain its signing key, got ${keyFile}: ${remedy}`)
-  }
   const head = Buffer.from(`${JSON.stringify(signed)}\n`)
   async function* body(): AsyncGenerator<Buffer> {
     yield head
@@ -99,6 +103,7 @@ export async function tryApp(name: string, folder: string): Promise<void> {
   try {
     await runner.start()
     await runner.staysUp(trialMs)
+    if (runner.notice !== undefined) warnOnce(name, `${name}: ${runner.notice}`, 'ERR_NO_WORKER')
   } catch (error) {
     // the running version may hold the app's port or lock on this machine
     if (!runner.isPlaceTaken) throw error

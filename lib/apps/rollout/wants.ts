@@ -38,6 +38,8 @@ export interface Standing {
   readonly holds: string | undefined
   /** Reason of a failure. */
   readonly error: string | undefined
+  /** Why a running app takes no tasks although it may be meant to, with the remedy. */
+  readonly notice?: string
   /** Whether this peer started the app for this order. If so, a failure is the app's fault, not the peer's. */
   readonly tried: boolean
 }
@@ -95,7 +97,7 @@ export function readWant(value: unknown, now: number): Want | undefined {
 /** Reads a status that a peer published; undefined if it is malformed. */
 export function readStanding(value: unknown): Standing | undefined {
   if (typeof value !== 'object' || value === null) return undefined
-  const { state, order, version, holds, error, tried } = value as Partial<Record<keyof Standing, unknown>>
+  const { state, order, version, holds, error, notice, tried } = value as Partial<Record<keyof Standing, unknown>>
   if (!standingStates.includes(state as Standing['state']) || typeof order !== 'string') return undefined
   return {
     state: state as Standing['state'],
@@ -103,6 +105,7 @@ export function readStanding(value: unknown): Standing | undefined {
     version: isWhole(version, Number.MAX_SAFE_INTEGER) ? version : undefined,
     holds: typeof holds === 'string' ? holds : undefined,
     error: typeof error === 'string' ? error.slice(0, errorLengthMax) : undefined,
+    ...(typeof notice === 'string' && { notice: notice.slice(0, errorLengthMax) }),
     tried: tried === true,
   }
 }

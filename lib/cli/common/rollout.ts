@@ -12,6 +12,7 @@ export interface Outcome {
   readonly state: string
   readonly version?: number
   readonly error?: string
+  readonly notice?: string
 }
 
 /** Result of an order on all peers. */
@@ -77,6 +78,7 @@ export function summarize({ app, peers, complete }: Rollout, wanted: 'running' |
     const stays = version === undefined || state !== 'failed' ? '' : `; version ${version} stays`
     print(plain(`${peer}  ${state}${which}${error === undefined ? '' : `: ${error}`}${stays}`))
   }
+  for (const notice of new Set(rows.map(([, each]) => each.notice))) if (notice) print(plain(`${app}: ${notice}`))
   const count = rows.filter(([, { state }]) => state === wanted).length
   print(`${app} ${wanted === 'running' ? 'runs' : 'is stopped'} on ${count} of ${rows.length} peers`)
   return complete
@@ -98,6 +100,11 @@ function isSettled(state: string, wanted: 'running' | 'stopped'): boolean {
 }
 
 function report(at: At): Outcome {
-  const { state = 'unknown', version, error } = at ?? {}
-  return { state, ...(version !== undefined && { version }), ...(error !== undefined && { error }) }
+  const { state = 'unknown', version, error, notice } = at ?? {}
+  return {
+    state,
+    ...(version !== undefined && { version }),
+    ...(error !== undefined && { error }),
+    ...(notice !== undefined && { notice }),
+  }
 }

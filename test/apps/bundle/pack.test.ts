@@ -1,15 +1,19 @@
-import { generateKeyPairSync } from 'node:crypto'
+import { createHash, generateKeyPairSync } from 'node:crypto'
+import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { chmod, mkdir, readFile, stat, symlink, utimes, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
+import { gzipSync } from 'node:zlib'
 import t, { type Test } from 'tap'
+import type { Manifest } from '../../../lib/apps/bundle/manifest.js'
 import { packApp } from '../../../lib/apps/bundle/pack.js'
 import { unpack } from '../../../lib/apps/bundle/unpack.js'
 import { deployApp } from '../../../lib/apps/rollout/deploy.js'
 import { besideReleases, releasedModule } from '../../fixtures/release.js'
 import { tempFolder } from '../fixtures/archive.js'
 
-async function write(folder: string, files: Readonly<Record<string, string>>): Promise<void> {
+async function write(folder: string, files: Readonly<Record<string, string | Buffer>>): Promise<void> {
   for (const [path, text] of Object.entries(files)) {
     await mkdir(dirname(join(folder, path)), { recursive: true })
     await writeFile(join(folder, path), text)
@@ -75,19 +79,44 @@ t.test('packs generated packages, empty folders and declared packages from above
 })
 
 t.test('never ships the signing key, in any file, and keeps other keys', async (t) => {
-  const [privateKey = '', other = ''] = [1, 2].map(() =>
-    String(generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' })),
-  )
+  const key = generateKeyPairSync('ed25519').privateKey
+  const privateKey = String(key.export({ type: 'pkcs8', format: 'pem' }))
+  const other = String(generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }))
+  const der = key.export({ type: 'pkcs8', format: 'der' })
+  const wrapped = (text: string): string => btoa(text).replaceAll(/.{76}/g, '$&\r\n')
+  const leaks = {
+    copy: privateKey,
+    der,
+    hex: der.toString('hex'),
+    json: JSON.stringify({ privateKey }).replaceAll('/', String.raw`\/`),
+    jwk: JSON.stringify(key.export({ format: 'jwk' })),
+    url: encodeURIComponent(privateKey),
+    wide: Buffer.from(privateKey, 'utf16le'),
+    gzip: gzipSync(`backup of ${privateKey}`),
+    [`${'long/'.repeat(60)}ü`]: privateKey,
+    ...Object.fromEntries(Array.from({ length: 57 }, (_, n) => [`env${n}`, wrapped('='.repeat(n) + privateKey)])),
+  }
   const folder = await tempFolder(t)
-  await write(folder, { 'w.js': 'code', copy: privateKey, 'ci.json': JSON.stringify({ privateKey }), 'jwt.pem': other })
-  await writeFile(join(folder, 'b64'), btoa(privateKey).replaceAll(/.{76}/g, '$&\n'))
-  await writeFile(join(folder, 'wide'), privateKey, 'utf16le')
+  const kept = { 'w.js': 'code', 'jwt.pem': other, [`${'x'.repeat(150)}/y`]: 'long' }
+  await write(folder, { ...kept, ...leaks })
   const signing = { app: 'zoo', version: 1, cluster: 'x', privateKey }
   await using told = await packApp(folder, { privateKey })
-  t.strictSame([told.files, told.leftOut], [2, ['b64', 'ci.json', 'copy', 'wide']])
-  t.ok(deployApp(told, signing))
+  t.strictSame([told.files, told.leftOut], [3, Object.keys(leaks).sort()])
+  t.match(JSON.parse(deployApp(told, signing).signed.text), { sha256: told.sha256 })
+
   await using untold = await packApp(folder)
-  t.throws(() => deployApp(untold, signing), { code: 'ERR_DENIED', message: /must not contain its signing key/ })
+  const stale = { ...untold }
+  const warned = once(process, 'warning')
+  const { signed, body } = deployApp(untold, signing)
+  t.match(await warned, [{ code: 'ERR_DENIED', message: /without the files that contain its signing key: .*long\/ü/ }])
+  t.equal(deployApp(stale, signing).signed.text, signed.text)
+  const manifest = JSON.parse(signed.text) as Manifest
+  const archive = (await buffer(body())).subarray(-manifest.bytes)
+  t.strictSame([createHash('sha256').update(archive).digest('hex'), untold.sha256], [manifest.sha256, manifest.sha256])
+  const to = join(await tempFolder(t), 'tree')
+  await unpack(untold.archive, to, manifest)
+  t.equal(manifest.files, 3)
+  for (const [path, text] of Object.entries(kept)) t.equal(await readFile(join(to, path), 'utf8'), text)
 })
 
 t.test('equal contents make equal archives', async (t) => {

@@ -88,7 +88,8 @@ for (const [name, carrier] of Object.entries(carriers)) {
       `${carrier}
       const callers = new Map()
       const done = (id) => callers.get(id)(id)
-      module.exports = (task) => new Promise((resolve) => (callers.set(task.id, resolve), submit(task)))`,
+      module.exports = (task) => new Promise((resolve) => (callers.set(task.id, resolve), submit(task)))
+      module.exports.telepathine = 'handler'`,
     )
     t.strictSame(await Promise.all(['a', 'b', 'c'].map((id) => ask({ id, size: 3 }))), ['a', 'b', 'c'])
   })
@@ -121,15 +122,41 @@ t.test(
   },
 )
 
-t.test('with one task at a time, a queue answers a task that has left a timer', async (t) => {
-  const { ask } = await running(
+for (const [leftover, code, limitMs] of [
+  ['a timer that ends', 'setTimeout(() => {}, 100)', 600_000],
+  ['a timer beyond its deadline', 'setTimeout(() => {}, 900_000)', 600_000],
+  ['a promise that never settles', 'new Promise(() => {})', 500],
+] as const) {
+  t.test(`with one task at a time, a queue answers a task that has left ${leftover}`, async (t) => {
+    const { ask } = await running(
+      t,
+      `const queue = []
+      setInterval(() => queue.length > 0 && process.send(queue.shift()), 1)
+      process.on('message', (id) => (${code}, queue.push(id)))`,
+      { concurrency: 1 },
+    )
+    for (const id of ['a', 'b', 'c']) t.equal(await ask(id, { deadline: Date.now() + limitMs }), id)
+  })
+}
+
+t.test('with one task at a time, a single message during a slow first task is news', async (t) => {
+  const { ask, news } = await running(
     t,
-    `const queue = []
-    setInterval(() => queue.length > 0 && process.send(queue.shift()), 1)
-    process.on('message', (id) => (setTimeout(() => {}, 60_000), queue.push(id)))`,
+    `let isBegun = false
+    const timer = setInterval(() => isBegun && (clearInterval(timer), process.send('status')), 1)
+    process.on('message', (id) => (isBegun = true, setTimeout(() => process.send(id), 2500)))`,
     { concurrency: 1 },
   )
-  for (const id of ['a', 'b', 'c']) t.equal(await ask(id), id)
+  t.strictSame([await ask('a', { deadline: Date.now() + 600_000 }), news], ['a', ['status']])
+})
+
+t.test('a loop that awaits messages answers one task at a time, and fails several with the remedy', async (t) => {
+  const program = `import { on } from 'node:events'
+    for await (const [id] of on(process, 'message')) process.send(await id)`
+  const serial = await running(t, program, { concurrency: 1 }, 'w.mjs')
+  for (const id of ['a', 'b']) t.equal(await serial.ask(id), id)
+  const { ask } = await running(t, program, {}, 'w.mjs')
+  t.match(await Promise.all([ask('a'), ask('b')]), [uncertain, uncertain])
 })
 
 t.test('with one task at a time, the late answer of a thread is not given to the next task', async (t) => {

@@ -3,6 +3,7 @@ import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { AppHost } from '../../../lib/apps/index.js'
+import { portOf } from '../../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
 import { served } from '../../http/fixtures/ask.js'
@@ -42,7 +43,7 @@ async function atWork(t: Test, program: string) {
   const beginnings = async (n: number | string): Promise<number> =>
     (await readdir(begun)).filter((name) => name.startsWith(`${n}-`)).length
   const processOf = (n: number | string, time: number): Promise<string> => readFile(join(begun, `${n}-${time}`), 'utf8')
-  return { work, host, newHost, folder: join(folder, 'apps/zoo'), beginnings, processOf }
+  return { peer, work, host, newHost, folder: join(folder, 'apps/zoo'), beginnings, processOf }
 }
 
 const good = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
@@ -131,4 +132,32 @@ t.test('suspects run beside other jobs if an app can run only once', async (t) =
   host.run('zoo/job')
   t.strictSame(await Promise.all(tokens.map((token) => work.outcome(token))), ['a', 'b'])
   t.strictSame(await Promise.all(['a', 'b'].map(beginnings)), [2, 2])
+})
+
+t.test('jobs of a process that is replaced as stuck keep their attempts', async (t) => {
+  const { peer, work, host, folder, beginnings } = await atWork(
+    t,
+    `
+    process.on('message', (n) => {
+      if (begin(n) > 1) return process.send(n)
+      if (n === 'bad') Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)
+    })`,
+  )
+  const token = await work.enqueue(jobs, 'good', { attempts: 1 })
+  await host.start()
+  host.run('zoo/job')
+  await until(() => existsSync(join(folder, 'begun/good-1')))
+  const gone = new AbortController()
+  const bad = work.request(jobs, 'bad', { signal: gone.signal })
+  await until(() => existsSync(join(folder, 'begun/bad-1')))
+  // the 30 seconds that a stuck process has pass in 15 steps of a millisecond
+  const { clock } = portOf(peer)
+  const { after } = clock
+  t.teardown(() => void Object.assign(clock, { after }))
+  const hasty: typeof after = (ms, run) => after.call(clock, ms === 2_000 ? 1 : ms, run)
+  Object.assign(clock, { after: hasty })
+  gone.abort()
+  await t.rejects(bad, { code: 'ERR_ABORTED' })
+  t.equal(await work.outcome(token), 'good')
+  t.equal(await beginnings('good'), 2)
 })

@@ -9,7 +9,8 @@ const double = 'async (n) => 2 * n'
 for (const [form, program, file] of [
   ['export default', `await 0; export default ${double}`, 'w.mjs'],
   ['a module without a type', `await 0; export default ${double}`, 'w.js'],
-  ['module.exports', `// was process.on('message')\nmodule.exports = ${double}`, 'w.cjs'],
+  ['module.exports', `const text = "process.on('message')"; module.exports = ${double}`, 'w.cjs'],
+  ['a module that has work left', `let by; setTimeout(() => (by = 2), 100); module.exports = (n) => by * n`, 'w.cjs'],
   ['exports.default', `exports.__esModule = true; exports.default = ${double}`, 'w.cjs'],
 ] as const) {
   t.test(`a handler in ${form} answers calls and streams`, async (t) => {
@@ -63,32 +64,50 @@ t.test('a generator streams at the pace of its caller, and ends when the caller 
   t.strictSame(printed, ['ended 100', 'ended 7', 'ended 1000000000'])
 })
 
-for (const [when, listen] of [
-  ['at once', 'listen()'],
-  ['later', 'setTimeout(listen, 100)'],
+const listen = `process.on('message', () => process.send('listener'))`
+const greeted = `const server = require('net').createServer((socket) => setTimeout(() => socket.write('hi'), 100))
+  server.listen(0, '127.0.0.1', () => require('net').connect(server.address().port, '127.0.0.1').on('data', start))`
+for (const [when, wait] of [
+  ['at once', 'start()'],
+  ['after a timer', 'setTimeout(start, 100)'],
+  ['after a greeting on a connection', greeted],
+  ['after an import', `setTimeout(() => import('./late.mjs'), 100)`],
+  ['when it has nothing else to do', `process.once('beforeExit', () => setTimeout(start, 100))`],
 ]) {
   t.test(`a module that exports a function and listens ${when} answers by its listener`, async (t) => {
-    const program = `const listen = () => process.on('message', () => process.send('listener'))
-      module.exports = () => 'export'
-      ${listen}`
-    t.equal(await (await running(t, program)).ask(0), 'listener')
+    const others = { 'node_modules/kit/index.js': listen, 'late.mjs': listen }
+    const program = `const start = () => require('kit'); module.exports = async (input, context) => 'export'; ${wait}`
+    const { ask, runner } = await running(t, program, {}, 'w.cjs', others)
+    t.strictSame([await ask(0), runner.notice], ['listener', undefined])
   })
 }
 
-t.test('a module that exports a function answers by a listener that another of its files adds later', async (t) => {
-  const others = {
-    'tasks.cjs': `const channel = process
-    setTimeout(() => channel.on('message', () => channel.send('listener')), 100)`,
-  }
-  const { ask } = await running(t, `import './tasks.cjs'; export default () => 'export'`, {}, 'w.mjs', others)
-  t.equal(await ask(0), 'listener')
+for (const [form, program, file] of [
+  ['an ES module', `export default ${double}; export const telepathine = 'handler'`, 'w.mjs'],
+  ['CommonJS', `module.exports = ${double}; module.exports.telepathine = 'handler'`, 'w.cjs'],
+] as const) {
+  t.test(`a handler that ${form} declares serves beside open handles and a listener`, async (t) => {
+    const { ask } = await running(t, `setInterval(() => {}, 1000); ${listen}; ${program}`, {}, file)
+    t.equal(await ask(1), 2)
+  })
+}
+
+t.test('an export beside an open handle gets no tasks, and a notice names the declaration', async (t) => {
+  const { runner, printed } = await running(t, `setInterval(() => {}, 1000); module.exports = ${double}`)
+  t.notOk(runner.takesTasks)
+  t.match([runner.notice, ...printed], [/telepathine = 'handler'/, /telepathine = 'handler'/])
 })
 
-t.test('a program that calls its own export answers by the listener of a package', async (t) => {
-  const others = { 'node_modules/kit/index.js': `process.on('message', () => process.send('listener'))` }
-  const program = `module.exports = main; function main() { setTimeout(() => require('kit'), 100) }; main()`
-  t.equal(await (await running(t, program, {}, 'w.cjs', others)).ask(0), 'listener')
-})
+for (const [what, program, message] of [
+  ['its main function', 'module.exports = async function main() {}', /exit code 0; .*telepathine = 'handler'/],
+  ['an Express app', 'module.exports = (request, response, next) => {}', /exit code 0/],
+  ['a class', 'module.exports = class { constructor(options) {} }', /exit code 0\)/],
+  ['a function, with an exit code', `module.exports = ${double}; process.exitCode = 3`, /exit code 3\)/],
+] as const) {
+  t.test(`a program that exports ${what} and gives up its start has failed`, async (t) => {
+    await t.rejects(running(t, program), { code: 'ERR_DRAINING', message })
+  })
+}
 
 t.test('an app with a thread counts as outdated, because its modules are not known', async (t) => {
   const { ask, runner } = await running(
@@ -105,6 +124,17 @@ t.test('a listener receives tasks only after its module has finished', async (t)
     process.on('message', () => process.send(state))
     state = await new Promise((resolve) => setTimeout(resolve, 300, 'connected'))`
   t.equal(await (await running(t, program, {}, 'w.mjs')).ask(0), 'connected')
+})
+
+t.test('a listener beside an endless top level receives tasks, with a hint', async (t) => {
+  // the clock of the app's process runs a hundred times as fast
+  const program = `const now = performance.now.bind(performance)
+    performance.now = () => 100 * now()
+    ${listen}
+    for (;;) await new Promise((resolve) => setTimeout(resolve, 10))`
+  const { ask, printed } = await running(t, program, {}, 'w.mjs')
+  t.equal(await ask(0), 'listener')
+  t.match(printed, [/add the listener last/])
 })
 
 t.test('a module that awaits its messages at the top level receives them', async (t) => {

@@ -11,6 +11,8 @@ import { echo, order, running, slotFor } from '../fixtures/slots.js'
 
 t.jobs = 3
 
+const linuxOnly = { skip: process.platform !== 'linux' }
+
 t.test('a version that fails before it listens does not end the old one', async (t) => {
   const late = 'setTimeout(() => { throw new Error("no database") }, 2500)'
   const { slot, stands, ask } = await slotFor(t, { 1: echo('1'), 2: late })
@@ -52,6 +54,33 @@ t.test('an app that listens on a port is replaced', async (t) => {
     await stands(running(want))
     t.match(await ask(), { tag: hash })
   }
+})
+
+t.test('a version whose port a third program holds leaves the old one running', linuxOnly, async (t) => {
+  const third = createServer().listen(0, '127.0.0.1')
+  t.teardown(() => third.close())
+  await once(third, 'listening')
+  const { port } = third.address() as AddressInfo
+  const listening = `require('net').createServer().listen(${port}, '127.0.0.1')`
+  const logging = `${listening}.on('error', (error) => (console.error(error), process.exit(1)))`
+  const { slot, stands, ask } = await slotFor(t, { 1: echo('1'), 2: listening, 3: logging })
+  const good = order({ hash: '1' })
+  slot.follow(good, true)
+  await stands(running(good))
+  const before = await ask()
+  for (const hash of ['2', '3']) {
+    slot.follow(order({ hash }), true)
+    await stands(({ state }) => state === 'failed')
+    t.strictSame(await ask(), before)
+  }
+})
+
+t.test('the status of an app names an export that gets no tasks', async (t) => {
+  const { slot, stands } = await slotFor(t, { 1: 'module.exports = (n) => n; setInterval(() => {}, 1000)' })
+  const want = order({ hash: '1' })
+  slot.follow(want, true)
+  await stands(running(want))
+  t.match(slot.standing, { error: undefined, notice: /telepathine = 'handler'/ })
 })
 
 for (const type of ['commonjs', 'module']) {
