@@ -146,7 +146,7 @@ export class FileInput extends FileShare {
 
   #withdraw(name: string, watch: Watch): void {
     if (!this.#listing.entries.has(name) || !watch.confirms(name, undefined)) return
-    watch.mustBeMounted(name)
+    watch.mustBeDeleted(name)
     if (!this.#doubted && watch.isOutOfSight(name) && watch.isEmpty) this.#doubt()
     if (this.#doubted) return void this.#doubted.add(name)
     const key = this.keyPrefix + name

@@ -204,7 +204,7 @@ export class FileSync extends FileShare {
     if (!file && this.#present.has(name)) {
       await this.#watch?.checkRoot()
       await folder.mustExist()
-      this.#watch?.mustBeMounted(name)
+      this.#watch?.mustBeDeleted(name)
     }
     if (this.#isReplaced) return undefined
     const base = bases.get(name)

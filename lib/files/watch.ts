@@ -118,13 +118,13 @@ export class Watch {
     return this.#outOfSight.has(name)
   }
 
-  /** @throws TelepathineError `ERR_DENIED` for a missing file that has vanished with the volume of a subfolder */
-  mustBeMounted(name: string): void {
-    if (!this.#unmounted.has(name)) return
-    throw new TelepathineError(
-      'ERR_DENIED',
-      `${JSON.stringify(name)} is not deleted: its folder is unmounted, or is a link`,
-    )
+  /** @throws TelepathineError `ERR_DENIED` for a missing file that may still exist: unmounted, or behind a link */
+  mustBeDeleted(name: string): void {
+    const refusal = (why: string) =>
+      new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not deleted: ${why}`)
+    if (this.#unmounted.has(name)) throw refusal('its folder is unmounted, or is a link')
+    const { isFile = true, isFolder = false } = this.#settled.get(name) ?? {}
+    if (!isFile && !isFolder) throw refusal('it has become a link or a device')
   }
 
   /** The reported files below a name; none unless it is a folder. */

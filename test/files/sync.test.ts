@@ -1,5 +1,14 @@
 // Files are written synchronously: a peer must not get the time to share a half-written one.
-import { appendFileSync, mkdirSync, readFileSync, renameSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
+import {
+  appendFileSync,
+  mkdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs'
 import { chmod, mkdir, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
@@ -599,3 +608,17 @@ for (const [kind, unseen] of [
     })
   }
 }
+
+t.test('a file that becomes a link is reported, and is deleted only with the link', async (t) => {
+  const peers = new Peers()
+  const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'text'))
+  const b = await side(t, peers, 'b')
+  await allHave([b], { x: 'text' })
+  const elsewhere = join(await emptyFolder(t), 'x')
+  renameSync(join(a.folder, 'x'), elsewhere)
+  symlinkSync(elsewhere, join(a.folder, 'x'))
+  await until(() => a.errors.includes('ERR_DENIED'))
+  t.strictSame(await filesOf(b.folder), { x: 'text' })
+  rmSync(join(a.folder, 'x'))
+  await t.resolves(allHave([b], {}))
+})
