@@ -146,14 +146,14 @@ class Preparation {
     })
   }
 
-  /** The encoder finds the type of a typed array by the name of its class. */
+  /** The encoder finds the type of a typed array by the name of its class. It knows only the realm of `Uint8Array`. */
   #view(view: ArrayBufferView): ArrayBufferView {
     if (view.constructor === Buffer || view instanceof DataView) return view
     const kind = kindOf(view)
     const Class = typedArrays.find(({ name }) => name === kind)
     if (Class === undefined) throw this.#refuse(`a ${kind}`)
-    if (view.constructor === Class) return view
-    return new Class(view.buffer as ArrayBuffer, view.byteOffset, view.byteLength / Class.BYTES_PER_ELEMENT)
+    if (view.constructor === Class && Object.getPrototypeOf(Class) === Object.getPrototypeOf(Uint8Array)) return view
+    return Object.assign(new Uint8Array(view.buffer, view.byteOffset, view.byteLength), { constructor: Class })
   }
 
   #leniently(value: { toJSON(): unknown }, depth: number): unknown {
