@@ -65,9 +65,14 @@ export function lineageOf(editor: string, time: number, parents: readonly (Linea
   return Object.fromEntries([...times].sort(([, a], [, b]) => b - a).slice(0, editorsMax))
 }
 
-/** Whether a later version descends from `base`. A record of an earlier release has only its time, so it does. */
-function descends({ seen, replaced }: FileVersion, base: FileVersion | undefined): boolean {
-  if (seen === undefined || replaced === base?.hash) return true
+/** Whether a later version descends from the contents of `base`. */
+function descends(news: FileVersion, base: FileVersion | undefined): boolean {
+  return news.replaced === base?.hash || hasSeen(news, base)
+}
+
+/** Whether a later version includes the change that made `base`. A record of an earlier release has only its time. */
+export function hasSeen({ seen }: FileVersion, base: FileVersion | undefined): boolean {
+  if (seen === undefined) return true
   const [editor, at = 0] = Object.entries(base?.seen ?? {}).sort(([, a], [, b]) => b - a)[0] ?? []
   return editor === undefined || (seen[editor] ?? -Infinity) >= at
 }

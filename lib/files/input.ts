@@ -94,7 +94,8 @@ export class FileInput extends FileShare {
     const watch = this.#watch
     if (!watch) return
     if (name === mark) return this.#complete(watch)
-    if (this.#unreadable.some((folder) => !watch.unreadable.has(folder))) this.queue.add(mark)
+    if (this.#unreadable.some((each) => !watch.unreadable.has(each) && !watch.unfollowed.has(each)))
+      this.queue.add(mark)
     let file: FileOnDisk | undefined
     try {
       file = await this.#read(name, watch)
@@ -119,6 +120,10 @@ export class FileInput extends FileShare {
 
   /** Reads a file; undefined if it is missing. */
   async #read(name: string, watch: Watch): Promise<FileOnDisk | undefined> {
+    if (watch.unfollowed.has(name)) {
+      const reason = 'the link leads to a folder, or to something missing outside; its copies stay'
+      throw new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not shared: ${reason}`)
+    }
     const path = await watch.locate(name)
     const file = path === undefined ? undefined : await readWhole(path, name, this.#config.maxFileSize)
     const fault = file && nameFault(name)
@@ -167,18 +172,23 @@ export class FileInput extends FileShare {
   /** Lists all files, also those that are not shared yet. */
   #complete(watch: Watch): void {
     this.#mustRun()
-    const folders = [...watch.unreadable, ...(this.#doubted ? [''] : [])].map((folder) => `${folder}/`)
-    for (const name of [...watch.existing, ...folders]) this.#listing.set(name, Listed.present)
+    const folders = [...unknownIn(watch), ...(this.#doubted ? [''] : [])].map((folder) => `${folder}/`)
+    for (const name of [...watch.existing, ...watch.unfollowed, ...folders]) this.#listing.set(name, Listed.present)
     for (const name of this.#listing.entries.keys()) {
       if (name.endsWith('/') && !folders.includes(name)) this.#listing.set(name, undefined)
     }
-    this.#unreadable = [...watch.unreadable]
+    this.#unreadable = unknownIn(watch)
     this.#listing.complete()
   }
 
   #mustRun(): void {
     if (!this.#port.isRunning) throw new TelepathineError('ERR_STOPPED', `${this.peer.name} is stopped`)
   }
+}
+
+/** The names below which files may exist unseen. */
+function unknownIn({ unreadable, unfollowed }: Watch): string[] {
+  return [...unreadable, ...unfollowed]
 }
 
 /** The copy of a link lies outside the folders of its target, so its own mode must keep out the users that they do. */

@@ -3,8 +3,8 @@ import type { Telepathine } from '../telepathine.js'
 import { TelepathineError } from '../common/errors.js'
 import { portOf } from '../peer/port.js'
 import { type Base, Bases } from './bases.js'
-import { type Action, decide, lineageOf, type OnDisk } from './decide.js'
-import { type Expected, type FileOnDisk, Folder, type Permissions } from './folder.js'
+import { type Action, decide, hasSeen, lineageOf, type OnDisk } from './decide.js'
+import { type Expected, type FileOnDisk, Folder, type Permissions, usualMode } from './folder.js'
 import { nameFault } from './name.js'
 import { absolutePath, fileConfig, type FileConfig, type FileSyncOptions } from './options.js'
 import {
@@ -189,7 +189,7 @@ export class FileSync extends FileShare {
     const action = decide(base, disk, remote)
     // a file that is still being written is reported again
     if (disk && (disk.hash !== base?.hash || disk.hasNewMode) && this.#watch?.confirms(name, file) === false) return
-    if (action.kind === 'share') await this.#share(sighting, action)
+    if (action.kind === 'share') await this.#share(action.remote ? await restricted(sighting) : sighting, action)
     else if (action.kind === 'take' && !this.#scanned) return
     else if (action.kind === 'take' && !(await this.#take(sighting, action.isConflict))) return this.queue.add(name)
     this.#found.delete(name)
@@ -265,15 +265,22 @@ export class FileSync extends FileShare {
     } else {
       const { executable = base?.executable, modified = record.time } = record
       // an unchanged mode leaves that of the file on disk
-      const mode = !file || record.mode !== base?.mode ? record.mode : undefined
-      const options = { executable, mode, expected, folders: { wanted: record.folders, before: base?.folders } }
+      let mode = !file || record.mode !== base?.mode ? record.mode : undefined
+      // a version lifts no restriction that its peer has not seen
+      const isUnaware = file !== undefined && (disk?.hasNewMode === true || !hasSeen(remote, base))
+      if (isUnaware && mode !== undefined) mode = within(mode, file?.mode)
+      const folders = { wanted: record.folders, before: isUnaware ? undefined : base?.folders }
+      const options = { executable, mode, expected, folders }
       if (!isNew && modified > (file?.time ?? 0)) await folder.touch(name, modified)
       const onDisk = await (isNew
         ? folder.write(name, record.data, modified, options)
         : folder.setPermissions(name, options))
       if (!onDisk) return false
       const kept = { executable, mode: record.mode ?? base?.mode, folders: record.folders ?? base?.folders }
-      taken = { ...version, ...permissionsOf(kept), onDisk }
+      // such a restriction then shows as a change, and is shared; one that only comes from the umask is not
+      const isOwn = isUnaware && onDisk.mode !== record.mode && (disk?.hasNewMode === true || base?.mode !== undefined)
+      const seen = isOwn ? (permissionsOf({ executable: onDisk.executable }) as Permissions) : onDisk
+      taken = { ...version, ...permissionsOf(kept), onDisk: seen }
       if (!this.#isReplaced) this.#present.set(name, undefined)
       // a new subfolder is not watched yet, so a deletion right now would go unnoticed
       this.#watch?.expect(name)
@@ -339,6 +346,25 @@ export class FileSync extends FileShare {
   #forgetsAt(version: FileVersion): number {
     return version.time + this.#config.rememberDeletedMS
   }
+}
+
+/** Applies the restrictions of a remote version that this side is about to replace, so that they are not lost. */
+async function restricted(sighting: Sighting): Promise<Sighting> {
+  const { name, folder, file, disk, above, remote } = sighting
+  if (!file || !disk || !remote) return sighting
+  const mode = remote.mode && within(file.mode ?? usualMode(file.executable === true), remote.mode)
+  const now = await folder.setPermissions(name, { mode, folders: { wanted: remote.folders, before: undefined } })
+  return {
+    ...sighting,
+    file: { ...file, ...now },
+    disk: { ...disk, hasNewMode: disk.hasNewMode || now.mode !== file.mode },
+    above: above.map((bits, depth) => within(bits, remote.folders?.[depth])),
+  }
+}
+
+/** A mode without the permissions for other users that `limit` lacks. */
+function within(mode: number, limit = 0o755): number {
+  return mode & (limit | 0o700)
 }
 
 function newEditor(): string {

@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer'
 import { lstatSync, watch, type FSWatcher, type Stats } from 'node:fs'
 import { lstat, readdir, readlink, realpath, stat } from 'node:fs/promises'
-import { basename, dirname, join, sep } from 'node:path'
+import { basename, dirname, join, resolve, sep } from 'node:path'
 import { otherRuntime } from '../common/runtime.js'
 import { TelepathineError } from '../common/errors.js'
 import { ifMissing, isMissing } from './folder.js'
@@ -33,6 +33,8 @@ export class Tree {
   readonly links = new Set<string>()
   /** Folders that could not be read. Their files are unknown, not deleted. */
   readonly unreadable = new Set<string>()
+  /** Links to a folder, or to something missing outside the root. What they stand for is unknown, not deleted. */
+  readonly unfollowed = new Set<string>()
   readonly #path: string
   /** Name of the only file, if the path is not a folder. */
   readonly #single: string | undefined
@@ -113,13 +115,18 @@ export class Tree {
     else siblings?.delete(name)
     if (!own?.isSymbolicLink() || !this.#followsLinks) {
       this.links.delete(name)
+      this.unfollowed.delete(name)
       return own
     }
     this.links.add(name)
     const target = await stat(path).catch(ifMissing)
-    if (!target?.isDirectory()) return target
+    const text = target && !target.isDirectory() ? undefined : await readlink(path).catch(ifMissing)
+    const isLeaving = text !== undefined && !resolve(dirname(path), text).startsWith(join(this.base, sep))
     // other links to folders could form cycles
-    return (await readlink(path).catch(ifMissing)) === `..data/${name}` ? target : own
+    const isUnfollowed = target ? target.isDirectory() && text !== `..data/${name}` : isLeaving
+    if (isUnfollowed && this.#single === undefined) this.unfollowed.add(name)
+    else this.unfollowed.delete(name)
+    return target && isUnfollowed ? own : target
   }
 
   /**

@@ -122,7 +122,8 @@ export class Watch {
   mustBeDeleted(name: string): void {
     const refusal = (why: string) =>
       new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not deleted: ${why}`)
-    if (this.#unmounted.has(name)) throw refusal('its folder is unmounted, or is a link')
+    const isBehindLink = [...this.#tree.unfollowed].some((link) => name.startsWith(`${link}/`))
+    if (isBehindLink || this.#unmounted.has(name)) throw refusal('its folder is unmounted, or is a link')
     const { isFile = true, isFolder = false } = this.#settled.get(name) ?? {}
     if (!isFile && !isFolder) throw refusal('it has become a link or a device')
   }
@@ -140,6 +141,11 @@ export class Watch {
   /** See {@link Tree.unreadable}. */
   get unreadable(): ReadonlySet<string> {
     return this.#tree.unreadable
+  }
+
+  /** See {@link Tree.unfollowed}. */
+  get unfollowed(): ReadonlySet<string> {
+    return this.#tree.unfollowed
   }
 
   /** See {@link Tree.locate}. */

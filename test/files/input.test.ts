@@ -3,9 +3,9 @@ import { chmod, mkdir, rm, utimes, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import t, { type Test } from 'tap'
-import { FileInput, type FileInputOptions, type SharedFile } from '../../lib/files/index.js'
+import { FileOutput, FileInput, type FileInputOptions, type SharedFile } from '../../lib/files/index.js'
 import { until } from '../fixtures/until.js'
-import { emptyFolder } from './fixtures/disk.js'
+import { emptyFolder, filesOf } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
 
 async function sharing(t: Test, path: string, options: FileInputOptions = {}) {
@@ -251,7 +251,7 @@ t.test('shares a link under its own name, but no link that leads out of a shared
   symlinkSync('../cert1.pem', link)
   symlinkSync('..', join(home, 'live/up'))
   const [one, all] = await Promise.all([sharing(t, link), sharing(t, join(home, 'live'))])
-  t.strictSame([one.peer.keys(), all.peer.keys(), all.errors], [['file:cert.pem'], [], ['ERR_DENIED']])
+  t.strictSame([one.peer.keys(), all.peer.keys(), all.errors], [['file:cert.pem'], [], ['ERR_DENIED', 'ERR_DENIED']])
   rmSync(link)
   symlinkSync('../cert2.pem', link)
   await shares(one.peer, { 'cert.pem': '2' })
@@ -324,3 +324,36 @@ t.test('a subfolder that becomes a link deletes nothing, and is reported', async
   await until(() => errors.includes('ERR_DENIED'))
   t.strictSame(peer.keys(), ['file:sub/deep/x'])
 })
+
+t.test(
+  'a link that is not followed keeps the copies of its name, also after a restart, until it is removed',
+  async (t) => {
+    const [folder, copies] = [await emptyFolder(t), await emptyFolder(t)]
+    const files = { top: '1', cert: '2', 'moved/x': '3', 'missing/x': '4' }
+    for (const name of ['moved', 'missing']) mkdirSync(join(folder, name))
+    for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text)
+    const peers = new Peers()
+    const first = await new FileInput(peers.add('first').peer, folder, { settleMS: 5 }).ready()
+    const output = new FileOutput(peers.add('receiver').peer, copies)
+    t.teardown(() => output.close())
+    const copied = (wanted: object) => until(async () => isDeepStrictEqual(await filesOf(copies), wanted))
+    await copied(files)
+    await first.close()
+    peers.kill('first')
+    const links = { cert: '../gone/cert', moved: await emptyFolder(t), missing: '../gone' }
+    for (const [name, target] of Object.entries(links)) {
+      rmSync(join(folder, name), { recursive: true })
+      symlinkSync(target, join(folder, name))
+    }
+    const second = new FileInput(peers.add('second').peer, folder, { settleMS: 5 })
+    t.teardown(() => second.close())
+    const errors = new Set<string | undefined>()
+    second.on('error', ({ message }) => errors.add(message.split('"')[1]))
+    await second.ready()
+    writeFileSync(join(folder, 'top'), 'new')
+    await copied({ ...files, top: 'new' })
+    t.strictSame(errors, new Set(Object.keys(links)))
+    for (const name of Object.keys(links)) rmSync(join(folder, name))
+    await copied({ top: 'new' })
+  },
+)

@@ -1,10 +1,12 @@
 // Files are written synchronously: a peer must not get the time to share a half-written one.
 import {
   appendFileSync,
+  chmodSync,
   mkdirSync,
   readFileSync,
   renameSync,
   rmSync,
+  statSync,
   symlinkSync,
   utimesSync,
   writeFileSync,
@@ -622,3 +624,48 @@ t.test('a file that becomes a link is reported, and is deleted only with the lin
   rmSync(join(a.folder, 'x'))
   await t.resolves(allHave([b], {}))
 })
+
+for (const [when, first] of [
+  ['offline', 'chmod'],
+  ['offline', 'edit'],
+  ['unheard', 'chmod'],
+  ['unheard', 'edit'],
+]) {
+  t.test(`a restriction and an edit both spread, with the ${first} made ${when}`, async (t) => {
+    const peers = new Peers()
+    const a = await side(t, peers, 'a', (folder) => {
+      mkdirSync(join(folder, 'sub'))
+      writeFileSync(join(folder, 'sub/x'), 'old')
+    })
+    const b = await side(t, peers, 'b')
+    await allHave([b], { 'sub/x': 'old' })
+    const change = (kind: string | undefined, { folder }: Side): void => {
+      if (kind === 'edit') return writeFileSync(join(folder, 'sub/x'), 'new')
+      chmodSync(join(folder, 'sub/x'), 0o600)
+      chmodSync(join(folder, 'sub'), 0o700)
+    }
+    if (when === 'offline') await b.sync.close()
+    else for (const { peer } of [a, b]) peer.allPeers = () => []
+    for (const [kind, at] of [
+      [first, b],
+      [first === 'edit' ? 'chmod' : 'edit', a],
+    ] as const) {
+      const count = at.shared.length
+      change(kind, at)
+      if (!at.sync.closed) await until(() => at.shared.length > count)
+    }
+    if (when === 'offline') await begin(t, peers, 'b', b.folder)
+    for (const [{ peer }, other] of when === 'offline'
+      ? []
+      : ([
+          [a, 'b'],
+          [b, 'a'],
+        ] as const)) {
+      peer.allPeers = () => [other]
+      peer.emit('set', other, 'file:sub/x')
+    }
+    await allHave([a, b], { 'sub/x': 'new' })
+    const modesOf = ({ folder }: Side) => ['sub', 'sub/x'].map((name) => statSync(join(folder, name)).mode & 0o777)
+    await t.resolves(until(() => [a, b].every((each) => modesOf(each).join() === [0o700, 0o600].join())))
+  })
+}
