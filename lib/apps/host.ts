@@ -516,7 +516,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   #publishStanding(app: string, standing: Standing): void {
     log('%s: %O', app, standing)
     this.#recordState(app, standing)
-    if (standing.notice !== undefined) {
+    if (standing.state === 'running' && standing.notice !== undefined) {
       this.#port.reporter.report({ code: 'ERR_NO_WORKER', subject: app, cause: `${app}: ${standing.notice}` })
     }
     this.#keys.set(standingKey + app, standing)

@@ -51,7 +51,7 @@ const emit = process.emit
 let handler
 /** The uncaught error that was reported last. @type {unknown} */
 let reported
-let hasThreads = false
+let [hasThreads, hasListened] = [false, false]
 
 function install() {
   /** @param {any} name @param {any[]} values */
@@ -82,11 +82,12 @@ function startUp() {
   let hasLoaded = false
   const serveListener = (until = performance.now() + topLevelMs) => {
     if (handler || !isListening()) return
+    hasListened = true
     // with only its three pipes left, a module can await nothing but a message
     const isEarly = !hasLoaded && activeResources().some((type, index) => type !== 'PipeWrap' || index >= 3)
-    if (isEarly && performance.now() < until) return void setTimeout(serveListener, 50, until).unref()
-    post('ready', { isEarly })
-    for (const order of unheard.values()) receive(order)
+    if (isEarly && performance.now() < until) setTimeout(serveListener, 50, until).unref()
+    else post('ready', { isEarly })
+    for (const order of unheard.values()) deliver(order)
   }
   process.on('newListener', (name) => name === 'message' && outside(() => setImmediate(serveListener)))
   setImmediate(serveListener)
@@ -110,18 +111,19 @@ function serveExport(exported) {
   // only a class has a prototype that cannot be replaced
   if (!run || Reflect.getOwnPropertyDescriptor(run, 'prototype')?.writable === false) return
   const serve = () => ((handler = run), process.channel?.ref(), post('ready'))
-  if (exported.telepathine === 'handler') return void serve()
-  post('exported')
+  if (exported.telepathine === 'handler') serve()
+  else post('exported')
   // a program whose start-up has failed ends too: its Express app or its `main` must not get the tasks
-  if (run.length > 2 || (run.length === 0 && !/^$|default|handle/i.test(run.name))) return
+  if (handler || run.length > 2 || (run.length === 0 && !/^$|default|handle/i.test(run.name))) return
   // the app's own listener for this event may begin further work, so only the second event counts
-  process.once('beforeExit', () => setImmediate(() => process.once('beforeExit', (code) => code === 0 && serve())))
+  const serveIfIdle = (/** @type {number} */ code) => code === 0 && !hasListened && serve()
+  process.once('beforeExit', () => setImmediate(() => process.once('beforeExit', serveIfIdle)))
 }
 
 /** @param {Order} order */
 function receive(order) {
   const { $telepathine: kind, id } = order
-  if (kind === 'task') return isStopped() || (handler ? call(handler, order) : deliver(order))
+  if (kind === 'task') return handler ? isStopped() || call(handler, order) : deliver(order)
   if (kind === 'flush') return post('flushed')
   if (kind === 'sources') return post('sources', { files: hasThreads ? undefined : loadedFiles() })
   if (!handler) return cancel(id, kind === 'forget')
@@ -148,7 +150,8 @@ async function call(run, { id, streams, input }) {
     const values = isStream ? (result[Symbol.asyncIterator]?.() ?? result) : single.values()
     let step = await values.next()
     try {
-      for (; streams && !step.done && !gone.signal.aborted; step = await values.next()) {
+      for (; !step.done && !gone.signal.aborted; step = await values.next()) {
+        if (!streams) break
         post('yielded', { id, value: step.value })
         if (++ahead >= aheadMax) await new Promise((resolve) => (resume = () => resolve(undefined)))
       }
@@ -185,12 +188,14 @@ const hook = createHook({
     if (++work.count === countMax) hook.disable()
   },
   after: (id) => void (work.pending.get(id) ?? work.pending.delete(id)),
-  promiseResolve: (id) => void work.pending.delete(id),
+  // Node.js goes on watching each promise after this hook is disabled, which slows every `await` down
+  ...(isSerial && { promiseResolve: (id) => void work.pending.delete(id) }),
 })
 
 /** @param {Order} order */
 function deliver(order) {
-  if (!isListening()) return void unheard.set(order.id, order)
+  unheard.set(order.id, order)
+  if (!isListening() || isStopped()) return
   unheard.delete(order.id)
   if (!work) followChannels()
   /** @type {Task} */
@@ -295,7 +300,9 @@ function publishHeld(task) {
 
 /** The input of a channel for this task may still come, so it remains a rival. @param {Task} task */
 function fail(task) {
-  if (task.state === 'open') post('uncertain', { id: task.order.id }), close(task, 'cancelled')
+  if (task.state !== 'open') return
+  post('uncertain', { id: task.order.id })
+  close(task, 'cancelled')
 }
 
 /** @param {number} id @param {boolean} isIdle whether a pause has ended the task's stream */
@@ -387,7 +394,7 @@ function sender(send) {
 
 /** Reports success to the app for a message that is not sent now. @param {any[]} rest */
 function accepted(rest) {
-  if (typeof rest.at(-1) === 'function') outside(() => setImmediate(rest.at(-1), null))
+  if (typeof rest.at(-1) === 'function') outside(() => setImmediate(() => rest.at(-1)(null)))
   return true
 }
 
@@ -411,7 +418,9 @@ function loadedFiles() {
   try {
     const session = new (require('node:inspector').Session)()
     session.connect()
-    session.on('Debugger.scriptParsed', ({ params: { url } }) => /^file:/.test(url) && files.push(fileURLToPath(url)))
+    session.on('Debugger.scriptParsed', ({ params: { url } }) => {
+      if (url.startsWith('file:')) files.push(fileURLToPath(url))
+    })
     session.post('Debugger.enable')
     session.disconnect()
     return files.filter((file) => file !== __filename)

@@ -51,6 +51,10 @@ export class Tasks {
     return [...this.#tasks.keys()]
   }
 
+  get count(): number {
+    return this.#tasks.size
+  }
+
   get isBusy(): boolean {
     return this.#tasks.size > 0
   }

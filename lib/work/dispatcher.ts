@@ -5,6 +5,7 @@ import { type PeerPort, portOf } from '../peer/port.js'
 import type { LockHold } from '../queue/locks.js'
 import type { Telepathine } from '../telepathine.js'
 import { Caller } from './client/caller.js'
+import { durableLaterTag } from './routing/adverts.js'
 import { workerInfo } from './routing/chooser.js'
 import {
   checkRate,
@@ -429,12 +430,12 @@ export class Dispatcher<S extends Schema = Unchecked> {
 
   /** Whether a live peer consumes the durable jobs of a name. */
   isDurable(name: string): boolean {
-    return this.#board.roster.endpoints(name).some(({ offer }) => offer.durable)
+    return this.#board.roster.endpoints(name).some(({ offer, tags }) => offer.durable || tags.has(durableLaterTag))
   }
 
   /** The live peers that serve a name, this one included, as far as they are known here. */
   workers(name: ServedName<S>): WorkerInfo[] {
-    return this.#board.roster.endpoints(name).map(workerInfo)
+    return this.#board.roster.ready(name).map(workerInfo)
   }
 
   /**

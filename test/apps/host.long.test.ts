@@ -449,3 +449,31 @@ t.test('publishes each change of state, and counts failures', { timeout: 60_000 
   await a.host.stop()
   t.notMatch((await ask(a.peer, '/metrics')).text, 'telepathine_apps')
 })
+
+t.test('calls wait for an app that listens late, but only while no other peer takes them', async (t) => {
+  const program = `let running = 0
+    setInterval(() => {}, 1000)
+    process.on('SIGUSR2', () => process.on('message', () => {
+      const beside = running++
+      setTimeout(() => (running--, process.send({ pid: process.pid, beside })), 20)
+    }))
+    console.log(process.pid)`
+  const files = { 'apps/zoo/w.cjs': program, 'apps/zoo/package.json': '{ "telepathine": { "concurrency": 1 } }' }
+  const a = await hosted(t)
+  const b = await hosted(t, {}, [a.peer.name])
+  const work = new Dispatcher(a.peer)
+  const pids: number[] = []
+  a.host.on('output', (_, line) => pids.push(Number(line)))
+  for (const { folder } of [a, b]) await writeFiles(folder, files)
+  await settled([a, b], 'zoo/w', a.host.run('zoo/w'), ({ state }) => state === 'running')
+  const [pid = 0] = pids
+  t.strictSame(work.workers('apps/zoo/w'), [])
+  const early = Array.from({ length: 3 }, () => work.request('apps/zoo/w', 0, { target: a.peer.name }))
+  process.kill(pid, 'SIGUSR2')
+  await work.waitFor('apps/zoo/w')
+  const later = Array.from({ length: 8 }, () => work.request('apps/zoo/w', 0))
+  t.strictSame(
+    await Promise.all([...early, ...later]),
+    Array.from({ length: 11 }, () => ({ pid, beside: 0 })),
+  )
+})

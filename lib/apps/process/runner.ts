@@ -231,6 +231,8 @@ export class AppRunner {
         return await this.#tasks.add(options, (id) => this.#send(id, input, options))
       } catch (error) {
         if (error !== undelivered) throw error
+      } finally {
+        this.#wake()
       }
     }
   }
@@ -474,9 +476,10 @@ export class AppRunner {
     this.#owner.changed(state, why)
   }
 
-  /** Whether the app can take a task. */
+  /** Whether the app can take a task. A replaced service still has calls, so the service alone cannot bound them. */
   get #isReady(): boolean {
-    return this.#state === 'running' && this.#takesTasks && this.#unacknowledged.size === 0
+    const hasRoom = this.#tasks.count < this.spec.config.concurrency
+    return hasRoom && this.#state === 'running' && this.#takesTasks && this.#unacknowledged.size === 0
   }
 
   /** Resolves once the condition holds. Rejects if the app is down before that. */

@@ -3,6 +3,7 @@ import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { JobCall } from '../../work/jobs/job-call.js'
 import type { Dispatcher, Withdraw } from '../../work/index.js'
+import { durableLaterTag, startingTag } from '../../work/routing/adverts.js'
 import { type AppCode, type Catalog, VersionMissing } from '../bundle/catalog.js'
 import { mayHold } from './addresses.js'
 import { Recovery } from './recovery.js'
@@ -68,6 +69,8 @@ export class Slot {
   #withdraw: Withdraw | undefined
   /** Whether this peer offers the service while the app is up. */
   #isOffered = false
+  /** Whether the service is offered for an app that takes no tasks yet. */
+  #isStarting = false
   /** Replaced runners that finish their last tasks, with the hashes of their archives. */
   readonly #replaced = new Map<AppRunner, string | undefined>()
   /** Replaced runners and withdrawn services, until their last tasks are done. */
@@ -330,8 +333,10 @@ export class Slot {
 
   #serve(): void {
     this.#isOffered = true
-    if (this.#runner?.takesTasks !== true) return this.#withdrawService()
-    const { concurrency, queue } = this.#runner.spec.config
+    const { takesTasks, spec } = this.#current
+    if (this.#isStarting === takesTasks) this.#withdrawService()
+    this.#isStarting = !takesTasks
+    const { concurrency, queue } = spec.config
     const { work } = this.#owner
     this.#withdraw ??= work.serve(
       serviceOf(this.app),
@@ -344,7 +349,8 @@ export class Slot {
         concurrency,
         queue,
         // on a peer with a queue the app also does its jobs
-        durable: work.hasQueue,
+        durable: work.hasQueue && takesTasks,
+        tags: takesTasks ? [] : [startingTag, ...(work.hasQueue ? [durableLaterTag] : [])],
       },
     )
   }
@@ -415,7 +421,8 @@ export class Slot {
 
   #publish(change: Partial<Standing>): void {
     const { notice: _, ...standing } = { ...this.#standing, ...change }
-    const notice = standing.state === 'running' ? this.#runner?.notice : undefined
+    const stays = standing.state === 'failed' && this.#runner && standing.version === undefined
+    const notice = standing.state === 'running' ? this.#runner?.notice : stays ? 'its old process continues' : undefined
     this.#standing = { ...standing, ...(notice !== undefined && { notice }) }
     this.#owner.publish(this.app, this.#standing)
   }

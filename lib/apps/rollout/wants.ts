@@ -38,7 +38,7 @@ export interface Standing {
   readonly holds: string | undefined
   /** Reason of a failure. */
   readonly error: string | undefined
-  /** Why a running app takes no tasks although it may be meant to, with the remedy. */
+  /** Why a running app takes no tasks although it may be meant to; after a failure, that the old process continues. */
   readonly notice?: string
   /** Whether this peer started the app for this order. If so, a failure is the app's fault, not the peer's. */
   readonly tried: boolean

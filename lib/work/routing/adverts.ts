@@ -16,6 +16,11 @@ export interface Offer {
 export const offerPrefix = 'ws'
 export const loadAdvertName = 'wl'
 
+/** Tags a worker that is still starting. It gets calls, which then wait, only while there is no other worker. */
+export const startingTag = 'telepathine:starting'
+/** Tags such a worker if it will consume durable jobs once it has started. */
+export const durableLaterTag = 'telepathine:durable-later'
+
 const advertBytesMax = 16_384
 
 export const noStats: ReadonlyMap<string, ServiceStats> = new Map()

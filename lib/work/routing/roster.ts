@@ -1,5 +1,5 @@
 import { isSystems } from '../../peer/names.js'
-import { loadAdvertName, type Offer, offerPrefix, readAdvert, readOffer } from './adverts.js'
+import { loadAdvertName, type Offer, offerPrefix, readAdvert, readOffer, startingTag } from './adverts.js'
 import { AdvertBudget } from './advert-budget.js'
 import { entitiesFromAdvert, entityServicePrefix, type EntityStats } from './entity-stats.js'
 import { Health } from './health.js'
@@ -95,6 +95,12 @@ export class Roster {
   /** The endpoints of a service at live peers, sorted by peer. The array never changes. */
   endpoints(service: string): readonly Endpoint[] {
     return this.#live.get(service) ?? none
+  }
+
+  /** The same without workers that are still starting. */
+  ready(service: string): readonly Endpoint[] {
+    const endpoints = this.endpoints(service)
+    return endpoints[0]?.tags.has(startingTag) === true ? none : endpoints
   }
 
   /** Whether any peer, or the given one, offers a service, even if it is dead. */
@@ -198,7 +204,8 @@ export class Roster {
       if (endpoint !== undefined) live.push(endpoint)
     }
     live.sort((a, b) => (a.peer < b.peer ? -1 : 1))
-    if (live.length > 0) this.#live.set(service, live)
+    const ready = live.filter(({ tags }) => !tags.has(startingTag))
+    if (live.length > 0) this.#live.set(service, ready.length > 0 ? ready : live)
     else this.#live.delete(service)
     this.#onChange()
   }

@@ -107,7 +107,7 @@ export class Switchboard implements PeerObserver {
     name: string,
     { count, timeoutMs, signal }: ReturnType<typeof waitSettings>,
   ): Promise<void> {
-    const isMet = (): boolean => this.roster.endpoints(name).length >= count
+    const isMet = (): boolean => this.roster.ready(name).length >= count
     const what = `waiting for ${count} workers of ${JSON.stringify(name)}`
     return this.#waiters.wait(user, { what, isMet, timeoutMs, signal })
   }

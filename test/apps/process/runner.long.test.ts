@@ -92,6 +92,15 @@ for (const [form, program, file] of [
   })
 }
 
+t.test('a program that has listened once ends, and its export gets no task', async (t) => {
+  const program = `module.exports = (n) => 'export'; process.once('message', () => process.send('listener'))`
+  const { ask, runner } = await running(t, program)
+  const { pid } = runner
+  t.equal(await ask(0), 'listener')
+  await until(() => runner.pid !== pid)
+  t.equal(await ask(0), 'listener')
+})
+
 t.test('an export beside an open handle gets no tasks, and a notice names the declaration', async (t) => {
   const { runner, printed } = await running(t, `setInterval(() => {}, 1000); module.exports = ${double}`)
   t.notOk(runner.takesTasks)

@@ -31,14 +31,13 @@ t.test('a version that never takes tasks ends the old one after the time for the
     after: { value: (ms: number, run: () => void) => clock.after(ms === handOverMs ? ++waits : ms, run) },
   }) as typeof clock
   const quiet = 'setInterval(() => {}, 1000)'
-  const { slot, stands, ask } = await slotFor(t, { 1: echo('1'), 2: quiet, 3: quiet }, { clock: hasty })
+  const { slot, stands } = await slotFor(t, { 1: echo('1'), 2: quiet, 3: quiet }, { clock: hasty })
   for (const hash of ['1', '2', '3']) {
     const want = order({ hash })
     slot.follow(want, true)
     await stands(running(want))
   }
   t.equal(waits, 1, 'a version that takes no tasks is replaced at once')
-  t.equal(await ask(), undefined, 'the service is withdrawn')
 })
 
 t.test('an app that listens on a port is replaced', async (t) => {
