@@ -121,7 +121,7 @@ export class FileInput extends FileShare {
   /** Reads a file; undefined if it is missing. */
   async #read(name: string, watch: Watch): Promise<FileOnDisk | undefined> {
     if (watch.unfollowed.has(name)) {
-      const reason = 'the link leads to a folder, or to something missing outside; its copies stay'
+      const reason = 'the link leads to a folder, or to a place that is missing; its copies stay'
       throw new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not shared: ${reason}`)
     }
     const path = await watch.locate(name)
@@ -158,6 +158,8 @@ export class FileInput extends FileShare {
     const isInEnded = this.peer.deadPeers().some((peer) => this.remote(peer, name) !== undefined)
     this.#list(name, isInEnded ? Listed.deleted : undefined)
     this.#shared.delete(name)
+    // it may have been the link behind which other files were kept
+    this.retryBlocked()
     // another input of this peer may have shared the name since
     if (originOf(toRecord(this.peer.get(key))) !== this.#listing.origin) return
     this.unshare(name)

@@ -151,6 +151,8 @@ export class FileSync extends FileShare {
   #settled(name: string, deletedAt: number | undefined): void {
     if (this.#present.has(name)) this.#present.set(name, deletedAt && (this.#present.get(name) ?? deletedAt))
     this.queue.add(name)
+    // it may have been the link behind which other files were kept
+    if (deletedAt !== undefined && !this.#present.has(name)) this.retryBlocked()
     // the mode of a folder travels with its files
     if (this.#scanned) for (const below of this.#watch?.filesBelow(name) ?? []) this.queue.add(below)
   }

@@ -33,7 +33,7 @@ export class Tree {
   readonly links = new Set<string>()
   /** Folders that could not be read. Their files are unknown, not deleted. */
   readonly unreadable = new Set<string>()
-  /** Links to a folder, or to something missing outside the root. What they stand for is unknown, not deleted. */
+  /** Links to a folder, or to a place that cannot be seen. What they stand for is unknown, not deleted. */
   readonly unfollowed = new Set<string>()
   readonly #path: string
   /** Name of the only file, if the path is not a folder. */
@@ -121,12 +121,20 @@ export class Tree {
     this.links.add(name)
     const target = await stat(path).catch(ifMissing)
     const text = target && !target.isDirectory() ? undefined : await readlink(path).catch(ifMissing)
-    const isLeaving = text !== undefined && !resolve(dirname(path), text).startsWith(join(this.base, sep))
     // other links to folders could form cycles
-    const isUnfollowed = target ? target.isDirectory() && text !== `..data/${name}` : isLeaving
-    if (isUnfollowed && this.#single === undefined) this.unfollowed.add(name)
+    const isUnfollowed = target
+      ? target.isDirectory() && text !== `..data/${name}`
+      : text !== undefined && !(await this.#isGone(resolve(dirname(path), text)))
+    if (isUnfollowed) this.unfollowed.add(name)
     else this.unfollowed.delete(name)
     return target && isUnfollowed ? own : target
+  }
+
+  /** Whether a path is missing from a folder of this tree. Elsewhere, its volume may be missing instead. */
+  async #isGone(path: string): Promise<boolean> {
+    const folder = await realpath(dirname(path)).catch(ifMissing)
+    const isInside = folder !== undefined && join(folder, sep).startsWith(join(this.base, sep))
+    return isInside && !(await lstat(path).catch(ifMissing))
   }
 
   /**

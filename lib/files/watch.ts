@@ -66,8 +66,10 @@ export class Watch {
   readonly #awaited = new Set<string>()
   /** Files that were there when the root vanished or was replaced. No event has shown their deletion. */
   readonly #outOfSight = new Set<string>()
-  /** Files that have vanished with the volume of a subfolder. */
-  readonly #unmounted = new Set<string>()
+  /** Files that have vanished with the volume of a subfolder, and the file system that they were on. */
+  readonly #unmounted = new Map<string, number | undefined>()
+  /** Names that exist, but cannot be examined. */
+  readonly #hidden = new Set<string>()
   #onQuiet: () => void = () => undefined
   #phase: 'opening' | 'running' | 'closing' | 'closed' = 'opening'
   #isScanning = false
@@ -102,9 +104,13 @@ export class Watch {
     return self
   }
 
-  /** Names that are files, or will be reported. */
+  /** Names that are files, may be files, or will be reported. */
   get existing(): string[] {
-    return [...[...this.#settled].flatMap(([name, { isFile }]) => (isFile ? name : [])), ...this.#unsettled.keys()]
+    return [
+      ...[...this.#settled].flatMap(([name, { isFile }]) => (isFile ? name : [])),
+      ...this.#unsettled.keys(),
+      ...this.#hidden,
+    ]
   }
 
   /** Whether the folder shows no file. */
@@ -123,7 +129,8 @@ export class Watch {
     const refusal = (why: string) =>
       new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not deleted: ${why}`)
     const isBehindLink = [...this.#tree.unfollowed].some((link) => name.startsWith(`${link}/`))
-    if (isBehindLink || this.#unmounted.has(name)) throw refusal('its folder is unmounted, or is a link')
+    if (isBehindLink || this.#tree.isUnmounted(name, this.#unmounted.get(name)))
+      throw refusal('its folder is unmounted, or is a link')
     const { isFile = true, isFolder = false } = this.#settled.get(name) ?? {}
     if (!isFile && !isFolder) throw refusal('it has become a link or a device')
   }
@@ -330,7 +337,7 @@ export class Watch {
     if (!state && this.#atClose.has(name)) return
     const device = this.#outOfSight.has(name) ? undefined : this.#settled.get(name)?.device
     if (state) this.#unmounted.delete(name)
-    else if (this.#tree.isUnmounted(name, device)) this.#unmounted.add(name)
+    else if (this.#tree.isUnmounted(name, device)) this.#unmounted.set(name, device)
     if (state && (!state.isFolder || this.#tree.links.has(name))) this.#settled.set(name, state)
     else this.#settled.delete(name)
     this.#handlers.settled(name, state ? undefined : changedAt)
@@ -347,7 +354,9 @@ export class Watch {
 
   /** Resolves to undefined for a missing file. One that cannot be examined is reported, and its reader fails. */
   async #stateOf(name: string): Promise<FileState | undefined> {
-    const stats = await this.#tree.stat(name).catch(() => undefined)
+    const stats = await this.#tree.stat(name).catch(() => null)
+    if (stats === null) this.#hidden.add(name)
+    else this.#hidden.delete(name)
     if (!stats) return undefined
     const { size, mtimeMs, ctimeMs, ino, mode } = stats
     const kind = { isFile: stats.isFile(), isFolder: stats.isDirectory() }

@@ -323,6 +323,8 @@ t.test('a subfolder that becomes a link deletes nothing, and is reported', async
   symlinkSync(join(elsewhere, 'sub'), join(folder, 'sub'))
   await until(() => errors.includes('ERR_DENIED'))
   t.strictSame(peer.keys(), ['file:sub/deep/x'])
+  rmSync(join(folder, 'sub'))
+  await t.resolves(shares(peer, {}), 'until the link is deleted')
 })
 
 t.test(
@@ -357,3 +359,20 @@ t.test(
     await copied({ top: 'new' })
   },
 )
+
+t.test('a link whose volume vanishes stays shared, and one whose target is deleted does not', async (t) => {
+  const home = await emptyFolder(t)
+  for (const name of ['volume', 'in/inner']) mkdirSync(join(home, name), { recursive: true })
+  for (const name of ['volume/x', 'in/inner/x', 'in/x']) writeFileSync(join(home, name), 'x')
+  const links = { single: 'volume/x', 'in/through': 'inner/x', 'in/beside': 'x' }
+  for (const [name, target] of Object.entries(links)) symlinkSync(target, join(home, name))
+  const [one, all] = await Promise.all([sharing(t, join(home, 'single')), sharing(t, join(home, 'in'))])
+  const named: string[] = []
+  all.input.on('error', ({ message }) => named.push(message.split('"')[1] ?? ''))
+  for (const name of ['volume', 'in/inner']) renameSync(join(home, name), join(await emptyFolder(t), 'away'))
+  symlinkSync('../gone', join(home, 'in/inner'))
+  rmSync(join(home, 'in/x'))
+  await until(() => one.errors.includes('ERR_DENIED') && named.includes('through'))
+  await until(() => !all.peer.keys().includes('file:beside'))
+  t.strictSame([one.peer.keys(), all.peer.keys().includes('file:through')], [['file:single'], true])
+})
