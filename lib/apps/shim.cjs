@@ -28,8 +28,8 @@ const { Worker } = require('node:worker_threads')
 
 /** An app that takes no tasks counts as started after this time. */
 const settleMs = 1_000
-/** Longest wait for the top level of a module that listens. That top level may be a loop without an end. */
-const topLevelMs = 10_000
+/** With one task at a time: the wait for a task's own answer if it has only timers left, which may be leftovers. */
+const timersMs = 2_000
 /** Time for the app to end after its peer has closed the channel, or has died. */
 const endMs = 2_000
 /** Values that a generator may be ahead of its caller. */
@@ -41,8 +41,8 @@ const singleUse = /^(PROMISE|TickObject|Microtask|FSREQCALLBACK|(?!HTTP).*REQUES
 /** Service managers send these to all processes at once. The app receives them only after its tasks. */
 const heldSignals = ['SIGTERM', 'SIGINT']
 
-/** @type {{ peer: number, isSerial: boolean, isJSON: boolean, stopFile: string }} */
-const { peer, isSerial, isJSON, stopFile } = JSON.parse(process.env['TELEPATHINE_SHIM'] ?? '{}')
+/** @type {{ peer: number, isSerial: boolean, isJSON: boolean, stopFile: string, topLevelMs: number }} */
+const { peer, isSerial, isJSON, stopFile, topLevelMs } = JSON.parse(process.env['TELEPATHINE_SHIM'] ?? '{}')
 const sendRaw = /** @type {(...values: any[]) => boolean} */ (process.send?.bind(process))
 /** @type {AsyncLocalStorage<{ task: Task | undefined, channel?: Channel } | undefined>} */
 const current = new AsyncLocalStorage()
@@ -178,7 +178,7 @@ const unheard = new Map()
 /** @type {{ sendsNews?: boolean, answersElsewhere?: boolean, keepsContext?: boolean, owed?: Task | undefined }} */
 const serial = {}
 /** The latest task, and its operations: a timer or handle, or undefined for one that calls back once. */
-/** @type {{ task: Task, limitMs: number, holdUntil?: number, count: number, pending: Map<number, any> }} */
+/** @type {{ task: Task, heldAt?: number, count: number, pending: Map<number, any> }} */
 let work
 const hook = createHook({
   init(id, type, _, resource) {
@@ -201,7 +201,7 @@ function deliver(order) {
   /** @type {Task} */
   const task = { order, state: 'open', gone: new AbortController(), held: [] }
   open.set(order.id, task)
-  work = { task, limitMs: (order.deadline ?? Infinity) - Date.now(), count: 0, pending: new Map() }
+  work = { task, count: 0, pending: new Map() }
   hook.enable()
   try {
     current.run({ task }, () => Reflect.apply(emit, process, ['message', order.input, undefined]))
@@ -276,11 +276,12 @@ function isDoubtful(task) {
     else if (rival.state === 'cancelled') fail(task)
   }
   if (task.rivals || serial.sendsNews) return task.rivals ? task.rivals.size > 0 : isBusy()
+  const [{ deadline }, heldAt] = [task.order, (work.heldAt ??= Date.now())]
+  const hasOnlyTimers = !serial.keepsContext && [...work.pending.values()].every((it) => it && '_destroyed' in it)
   // an operation that never ends must not cost the task its answer
-  const { deadline } = task.order
-  work.holdUntil ??= Date.now() + (deadline ? 0.8 * (deadline - Date.now()) : 60_000)
-  serial.answersElsewhere ||= Date.now() > work.holdUntil
-  return !serial.answersElsewhere && isBusy(work.limitMs)
+  const limitMs = Math.min(deadline ? 0.8 * (deadline - heldAt) : 60_000, hasOnlyTimers ? timersMs : Infinity)
+  serial.answersElsewhere ||= Date.now() - heldAt > limitMs
+  return !serial.answersElsewhere && isBusy()
 }
 
 /** @param {Task} task */
@@ -329,10 +330,9 @@ function close(task, state) {
   lost.delete(task)
 }
 
-/** Whether code may still run in the context of the latest task. A timer of over `limitMs` fires too late to count. */
-function isBusy(limitMs = Infinity) {
-  const isPending = (/** @type {any} */ each) => each?._destroyed !== true && !(each?._idleTimeout > limitMs)
-  return work.count >= countMax || [...work.pending.values()].some(isPending)
+/** Whether code may still run in the context of the latest task. */
+function isBusy() {
+  return work.count >= countMax || [...work.pending.values()].some((each) => each?._destroyed !== true)
 }
 
 /** Notes which tasks write to a thread, socket or child process, and marks the context of its input. */

@@ -84,6 +84,16 @@ export type ChildOrder =
   | { readonly $telepathine: 'more'; readonly id: number }
   | { readonly $telepathine: 'sources' }
 
+/** What a child runs. */
+export interface Launch {
+  /** The path of Node.js. */
+  readonly node: string
+  readonly spec: AppSpec
+  readonly variables: readonly string[]
+  /** Longest wait for the top level of a module that listens. */
+  readonly topLevelMs: number
+}
+
 /** Receives what happens in a child. */
 export interface ChildOwner {
   message(message: ChildMessage): void
@@ -117,8 +127,7 @@ export class AppChild {
   #killReason: string | undefined
   #isReported = false
 
-  /** @param node the path of Node.js */
-  constructor(node: string, spec: AppSpec, variables: readonly string[], clock: Clock, owner: ChildOwner) {
+  constructor({ node, spec, variables, topLevelMs }: Launch, clock: Clock, owner: ChildOwner) {
     this.#clock = clock
     this.#owner = owner
     const names = [...environment, ...variables]
@@ -129,6 +138,7 @@ export class AppChild {
       isSerial: concurrency === 1,
       isJSON: serialization === 'json',
       stopFile: this.#stopFile,
+      topLevelMs,
     }
     // the peer's own arguments may contain a debugger's port or a loader
     const execArgv = ['--require', findShim(), `--max-old-space-size=${spec.config.memoryMB}`]

@@ -63,6 +63,8 @@ export interface RunnerOptions {
  * The time begins when the process loads the app, because a busy machine may take longer than that to start a process.
  */
 const settleMs = 10_000
+/** Longest wait for the top level of a module that listens. That top level may be a loop without an end. */
+const topLevelMs = 10_000
 /** Time for an app to end by itself when it is stopped. */
 const stopMs = 5_000
 /** Time for an app to acknowledge a cancelled task. After that it is stuck, and is replaced once no task runs. */
@@ -123,6 +125,8 @@ export class AppRunner {
   #hasTakenTasks = false
   /** Whether the present process exports a function that it does not declare as its handler. */
   #hasExport = false
+  /** Whether a process took tasks while its module ran on. A restart then does not wait for the module again. */
+  #isEndless = false
   /** The last words of the process, if they say that another process holds its port or lock. */
   #taken: string | undefined
   /** Start of the present process, unix ms. */
@@ -292,7 +296,13 @@ export class AppRunner {
     this.#taken = undefined
     this.#launchedAt = this.#clock.wall()
     this.#change('starting')
-    const child: AppChild = new AppChild(this.#node, this.spec, this.#variables, this.#clock, {
+    const launch = {
+      node: this.#node,
+      spec: this.spec,
+      variables: this.#variables,
+      topLevelMs: this.#isEndless ? 0 : topLevelMs,
+    }
+    const child: AppChild = new AppChild(launch, this.#clock, {
       message: (message) => this.#receive(message),
       printed: (line) => {
         if (!this.#takesTasks && this.takenAddress === undefined && takenPattern.test(line)) this.#taken = line
@@ -331,9 +341,11 @@ export class AppRunner {
         this.#hasExport = true
         return
       case 'started':
+        this.#isEndless = false
         if (this.notice !== undefined) this.#hint(this.notice)
         return this.#state === 'running' && this.notice !== undefined ? this.#change('running') : this.#started()
       case 'ready':
+        this.#isEndless = message.isEarly === true
         if (message.isEarly === true)
           this.#hint(
             'it gets tasks although its module has not finished: if it is still starting, add the listener last',
@@ -359,6 +371,7 @@ export class AppRunner {
       case 'uncertain':
         return this.#failUncertain(message.id)
       case 'held':
+        this.#hint(`a message waits because its task is not known; to avoid that, ${mixRemedy}`)
         return this.#tasks.hold(message.id)
       case 'late':
         return this.#hint('answers to a cancelled stream are dropped: stop when process.send.signal aborts')

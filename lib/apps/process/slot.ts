@@ -71,6 +71,8 @@ export class Slot {
   #isOffered = false
   /** Whether the service is offered for an app that takes no tasks yet. */
   #isStarting = false
+  /** Whether the runner has replaced one that took tasks. */
+  #replacesWorker = false
   /** Replaced runners that finish their last tasks, with the hashes of their archives. */
   readonly #replaced = new Map<AppRunner, string | undefined>()
   /** Replaced runners and withdrawn services, until their last tasks are done. */
@@ -296,6 +298,7 @@ export class Slot {
   #adopt(runner: AppRunner, code: AppCode): void {
     const [before, after] = [this.#runner?.spec.config, code.spec.config]
     if (before?.concurrency !== after.concurrency || before.queue !== after.queue) this.#withdrawService()
+    this.#replacesWorker = this.#runner?.hasTakenTasks === true
     this.#replace()
     this.#runner = runner
     this.#code = code
@@ -419,10 +422,16 @@ export class Slot {
     if (withdraw) this.#ends(withdraw({ grace: Infinity }))
   }
 
+  #noticeOf({ state, version }: Standing): string | undefined {
+    const runner = this.#runner
+    if (state === 'failed') return runner && version === undefined ? 'its old process continues' : undefined
+    if (state !== 'running' || !runner || runner.takesTasks) return undefined
+    return runner.notice ?? (this.#replacesWorker ? 'it takes no tasks so far, unlike the version before' : undefined)
+  }
+
   #publish(change: Partial<Standing>): void {
     const { notice: _, ...standing } = { ...this.#standing, ...change }
-    const stays = standing.state === 'failed' && this.#runner && standing.version === undefined
-    const notice = standing.state === 'running' ? this.#runner?.notice : stays ? 'its old process continues' : undefined
+    const notice = this.#noticeOf(standing)
     this.#standing = { ...standing, ...(notice !== undefined && { notice }) }
     this.#owner.publish(this.app, this.#standing)
   }

@@ -135,15 +135,22 @@ t.test('a listener receives tasks only after its module has finished', async (t)
   t.equal(await (await running(t, program, {}, 'w.mjs')).ask(0), 'connected')
 })
 
-t.test('a listener beside an endless top level receives tasks, with a hint', async (t) => {
-  // the clock of the app's process runs a hundred times as fast
+t.test('a listener beside an endless top level receives tasks with a hint, and at once after a crash', async (t) => {
+  // the clock of the first process runs a hundred times as fast, and that of the second stands still
   const program = `const now = performance.now.bind(performance)
-    performance.now = () => 100 * now()
+    const fs = await import('node:fs')
+    const pace = fs.existsSync('ran') ? 0 : 100
+    fs.writeFileSync('ran', '')
+    performance.now = () => pace * now()
     ${listen}
     for (;;) await new Promise((resolve) => setTimeout(resolve, 10))`
-  const { ask, printed } = await running(t, program, {}, 'w.mjs')
+  const { ask, printed, runner } = await running(t, program, {}, 'w.mjs')
   t.equal(await ask(0), 'listener')
   t.match(printed, [/add the listener last/])
+  const { pid } = runner
+  process.kill(pid as number, 'SIGKILL')
+  await until(() => runner.pid !== pid)
+  t.equal(await ask(0), 'listener')
 })
 
 t.test('a module that awaits its messages at the top level receives them', async (t) => {

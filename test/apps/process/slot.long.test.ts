@@ -36,6 +36,7 @@ t.test('a version that never takes tasks ends the old one after the time for the
     const want = order({ hash })
     slot.follow(want, true)
     await stands(running(want))
+    t.equal(slot.standing.notice, hash === '2' ? 'it takes no tasks so far, unlike the version before' : undefined)
   }
   t.equal(waits, 1, 'a version that takes no tasks is replaced at once')
 })
