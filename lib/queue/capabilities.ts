@@ -11,6 +11,7 @@ const providers: Readonly<Record<Capability, string>> = {
   values: allButRabbit,
   stores: `${postgres}, in a folder (file:) or in memory (memory:)`,
   control: allButRabbit,
+  deduping: `${postgres}, in a folder (file:) or in memory (memory:)`,
   lists: `${postgres} or in a folder (file:)`,
   backup: 'a queue in a folder (file:)',
   directory: postgres,

@@ -24,6 +24,18 @@ export interface NewJob {
   readonly after?: Predecessors | undefined
 }
 
+/** A new job with an id that is free again when the job has ended; see {@link EngineDeduping}. */
+export interface DedupedJob extends NewJob {
+  /** A hash of the service and the user's id, with the characters of a token. */
+  readonly id: string
+  readonly replaces: boolean
+  /** Most attempts, and when the job expires in unix milliseconds. They show whether a waiting job can still begin. */
+  readonly attempts: number
+  readonly expiresAt: number
+  /** The blob of its input. The engine removes it if the input is not stored, or is replaced later. */
+  readonly blob: string | undefined
+}
+
 /**
  * What became of a new job.
  *
@@ -73,6 +85,8 @@ export interface Delivery {
   readonly isDoubtful: boolean
   /** Whether it has used a start of its service's rate limit. */
   readonly isPaced?: boolean
+  /** For a successor: the job before it, if that has failed. The handler of a cancelled job may still run. */
+  readonly follows?: string | undefined
 }
 
 /** Whether a delivery that ends counts as an attempt; see `attempts.ts`. */
@@ -311,6 +325,18 @@ export interface EngineControl {
   readiness(delivery: Delivery, after: Predecessors): Promise<Readiness>
 }
 
+/** Jobs of which at most one waits and one runs for each id. */
+export interface EngineDeduping {
+  /**
+   * Resolves to the token of the job that waits for this id afterwards. Calls for one id take effect in their order.
+   *
+   * - If a job waits, it stays. It gets the new bytes, delay, priority and all attempts if the new job `replaces`, or
+   *   if it could not begin any more.
+   * - If a job is held, the new one is its successor: it is delivered once that job is finished or a dead letter.
+   */
+  add(job: DedupedJob): Promise<string>
+}
+
 /** Lists of jobs by state. */
 export interface EngineLists {
   /**
@@ -381,13 +407,14 @@ export interface DatabaseClient {
 export interface EngineTransactions {
   /**
    * Stores a job and its blob if and only if the client's transaction commits. Sends its one statement before it
-   * returns, and blocks no other transaction. `unknown` are the predecessors that this transaction may not see.
+   * returns, and blocks only changes of the same id. `unknown` are the predecessors that this transaction may not see.
+   * A {@link DedupedJob} gets the `token` of {@link EngineDeduping.add}.
    */
   add(
     client: DatabaseClient,
-    job: NewJob,
+    job: NewJob | DedupedJob,
     blob: { readonly id: string; readonly bytes: Uint8Array } | undefined,
-  ): Promise<{ readonly isInTransaction: boolean; readonly unknown: readonly string[] }>
+  ): Promise<{ readonly isInTransaction: boolean; readonly unknown: readonly string[]; readonly token?: string }>
 }
 
 /** What only some engines can do. An engine has a capability whole or not at all; see `capabilities.ts`. */
@@ -397,6 +424,7 @@ export interface Capabilities {
   readonly values?: EngineValues
   readonly stores?: EngineStores
   readonly control?: EngineControl
+  readonly deduping?: EngineDeduping
   readonly lists?: EngineLists
   readonly backup?: EngineBackup
   readonly directory?: EngineDirectory

@@ -77,6 +77,8 @@ const gatherOptions = new OptionReader<GatherOptions>([
 ])
 const enqueueOptions = new OptionReader<EnqueueOptions>([
   'key',
+  'dedupe',
+  'replace',
   'delay',
   'attempts',
   'backoff',
@@ -258,15 +260,27 @@ export function enqueueSettings(given: EnqueueOptions, priorityMax: number, wall
     throw refuse('priority', priority, '0, as only a queue in a folder (file:) or on PostgreSQL has priorities')
   }
   if (key !== undefined) nameBytes('key', key, 'ERR_OPTION')
+  const after = options.after === undefined || options.after.length === 0 ? undefined : tokens(options.after)
+  const { dedupe } = options
+  const replaces = checkFlag('replace', options.replace ?? false)
+  if (dedupe !== undefined) {
+    nameBytes('dedupe', dedupe, 'ERR_OPTION')
+    if (key !== undefined) throw refuse('key', key, 'left out with dedupe, as a key stays taken after its job')
+    if (after !== undefined) throw refuse('after', after, 'left out with dedupe')
+  } else if (replaces) {
+    throw refuse('replace', replaces, 'left out without dedupe, which names the job to replace')
+  }
   return {
     key,
+    dedupe,
+    replaces,
     delayMs: Math.min(Math.round(tolerateDuration('delay', delay)), yearMs),
     attempts: checkInteger('attempts', attempts, 1, attemptsMax),
     backoffMs: Math.min(Math.round(tolerateDuration('backoff', backoff)), yearMs),
     priority: checkInteger('priority', priority, 0, priorityMax),
     expiresAt: tolerateMoment('expiresAt', expiresAt, wall, 'ERR_OPTION'),
     timeoutMs: timeoutMs === Infinity ? undefined : Math.ceil(timeoutMs),
-    after: options.after === undefined || options.after.length === 0 ? undefined : tokens(options.after),
+    after,
     client: options.client,
   }
 }

@@ -267,6 +267,14 @@ export interface EnqueueOptions {
    * letters, or are done and not forgotten.
    */
   key?: string | undefined
+  /**
+   * Id of 1 to 200 bytes that is free again when its job has ended. If a job of this name and id waits, `enqueue`
+   * returns its token. If one runs, the new job begins after it. Not with `key` or `after`, and only in a folder, in
+   * memory and on PostgreSQL (`ERR_OPTION`).
+   */
+  dedupe?: string | undefined
+  /** With `dedupe`: a job that waits gets this input and these options, and keeps its token. Default false. */
+  replace?: boolean | undefined
   /** Milliseconds before the job may begin; default 0, at most a year. */
   delay?: number | undefined
   /** Attempts until the job becomes a dead letter; 1 to 1,000, default 5. */

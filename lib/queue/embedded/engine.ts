@@ -4,7 +4,7 @@
  * jobs of a dead one to the queue.
  *
  * - `table.ts` lists the entries; `writer.ts` groups changes into transactions, whose `notices.ts` reach the others
- * - `ledger.ts` stores jobs and outcomes, with the tables for counts, held jobs, expiries and waits
+ * - `ledger.ts` stores jobs and outcomes, with the tables for counts, held jobs, expiries, waits and ids of `dedupe`
  * - `local-consumers.ts` takes jobs for this process, by the pauses and limits in `lib/queue/rules.ts`
  * - `lock-table.ts` has the locks, and `local-locks.ts` the requests of this process for them
  * - `record-table.ts` has the schedules, and `value-table.ts` the values
@@ -23,6 +23,7 @@ import type {
   Engine,
   EngineConsumer,
   EngineControl,
+  EngineDeduping,
   EngineLists,
   EngineLocks,
   EngineRecord,
@@ -104,6 +105,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     refund: (delivery) => this.#consumers.refund(delivery),
     readiness: (delivery, after) => this.#readiness(delivery, after),
   }
+  readonly deduping: EngineDeduping = { add: (job) => this.#writer.write((ledger, now) => ledger.dedupe(job, now)) }
   readonly lists: EngineLists = {
     page: (...args) => this.#page(...args),
     held: async (service) => this.#read(() => this.#ledger.held(service)),

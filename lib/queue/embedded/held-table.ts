@@ -16,6 +16,8 @@ export interface HeldJob {
   /** The id of the process. */
   readonly process: string
   readonly batch: number
+  /** See `Delivery.follows`. */
+  readonly follows?: string | undefined
 }
 
 /** Jobs that were taken together, without those that have been settled. */

@@ -13,6 +13,7 @@ import type {
   AddResult,
   Counting,
   DeadLetter,
+  DedupedJob,
   Depth,
   JobPage,
   ListedJob,
@@ -22,9 +23,10 @@ import type {
 } from '../engine.js'
 import { type Fate, isSuccess, recheckMs } from '../predecessors.js'
 import { CountTable, JobState } from './count-table.js'
+import { DedupeTable } from './dedupe-table.js'
 import { ExpiryTable } from './expiry-table.js'
 import { batchMax, type HeldJob, HeldTable } from './held-table.js'
-import { type JobRow, type OutcomeRow, type Table, TypedTable } from './table.js'
+import { type JobRow, type Key, type OutcomeRow, type Table, TypedTable } from './table.js'
 import { type Wait, WaitTable } from './wait-table.js'
 
 /** The highest priority. */
@@ -43,6 +45,7 @@ export class Ledger {
   readonly #held: HeldTable
   readonly #expiries: ExpiryTable
   readonly #waits: WaitTable
+  readonly #dedupes: DedupeTable
   /** The last sequence number, if this transaction has used one. */
   #seq: number | undefined
 
@@ -52,6 +55,7 @@ export class Ledger {
     this.#held = new HeldTable(this.#table)
     this.#expiries = new ExpiryTable(this.#table, (token) => this.#removeOutcome(token))
     this.#waits = new WaitTable(this.#table, (token) => this.#fateOf(token))
+    this.#dedupes = new DedupeTable(this.#table, (token) => this.#job(token) !== undefined)
   }
 
   /**
@@ -59,7 +63,7 @@ export class Ledger {
    * the next transaction removes more of those, so the caller tries again in it.
    */
   add(added: NewJob, now: number): Exclude<AddResult, 'known'> | 'again' {
-    const { token, service, bytes, delayMs, priority, isKeyed, after } = added
+    const { token, isKeyed, after } = added
     if (isKeyed) {
       let known = this.#row(token)
       if (known !== undefined && isOutcome(known)) {
@@ -69,14 +73,45 @@ export class Ledger {
       if (known !== undefined) return isOutcome(known) && this.#expiries.isBehind(now) ? 'again' : 'dropped'
     }
     const unknown = after?.tokens.find((predecessor) => !this.has(predecessor))
+    this.#store(added, this.#nextSeq(), now)
+    return unknown === undefined ? 'stored' : { unknown }
+  }
+
+  /**
+   * See {@link EngineDeduping.add}. A successor waits for the held job as for a predecessor, so workers of release
+   * 1.2.0 free it too. Its record names no predecessor, so its worker runs it after a failure as well.
+   */
+  dedupe(added: DedupedJob, now: number): string {
+    const latest = this.#dedupes.get(added.id)
+    const job = latest && this.#job(latest.token)
+    const place = latest && job && this.#placeOf(latest.token, job)
+    let { token } = added
+    let earlier: string | undefined
+    if (latest !== undefined && job !== undefined && place !== undefined) {
+      const [, attempt = firstAttempt] = this.#table.get(place) ?? []
+      const isKept = !added.replaces && attempt <= latest.attempts && latest.expiresAt > now
+      const unused = isKept ? added.blob : latest.blob
+      if (unused !== undefined) this.dropBlob(unused)
+      if (isKept) return latest.token
+      this.#table.remove(place)
+      this.#counts.change(job[0], place[0] === 'ready' ? JobState.ready : JobState.later, -1)
+      ;({ token, earlier } = latest)
+    } else {
+      earlier = [latest?.token, latest?.earlier].find((it) => it !== undefined && this.#fateOf(it) === 'open')
+    }
+    const after = earlier === undefined ? undefined : { tokens: [earlier], expiresAt: Infinity }
+    this.#store({ ...added, token, after }, place && job ? job[2] : this.#nextSeq(), now)
+    this.#dedupes.put(added.id, { ...added, token, earlier })
+    return token
+  }
+
+  #store({ token, service, bytes, delayMs, priority, after }: NewJob, seq: number, now: number): void {
     const rank = priorityMax - priority
-    const seq = this.#nextSeq()
     const job: JobRow = delayMs > 0 ? [service, rank, seq, bytes, now + delayMs] : [service, rank, seq, bytes]
     this.#table.put(['job', token], job)
     const wait = after && this.#waits.add(token, seq, after, now)
     if (wait === undefined || delayMs > 0) this.#wait(token, job, firstAttempt, delayMs, now)
     else this.#waitForOthers(token, job, firstAttempt, wait, now)
-    return unknown === undefined ? 'stored' : { unknown }
   }
 
   /** Takes up to `limit` jobs of a service for a process. */
@@ -89,7 +124,8 @@ export class Ledger {
       const job = this.#job(token)
       if (job === undefined) continue
       if (taken.length % batchMax === 0) batch = this.#nextSeq()
-      const held = { token, service, bytes: job[3], attempt, process, batch }
+      const follows = (this.#waits.isUsed && this.#waits.get(token, job[2])?.failed) || undefined
+      const held = { token, service, bytes: job[3], attempt, process, batch, follows }
       this.#held.put(held, attempt)
       this.#counts.change(service, JobState.ready, -1)
       this.#counts.change(service, JobState.held, 1)
@@ -423,6 +459,14 @@ export class Ledger {
 
   #row(token: string): JobRow | OutcomeRow | undefined {
     return this.#table.get(['job', token])
+  }
+
+  /** The key of a job that is ready or delayed. */
+  #placeOf(token: string, job: JobRow): Key<'ready' | 'later'> | undefined {
+    const [service, rank, seq] = job
+    if (this.#table.has(['ready', service, rank, seq])) return ['ready', service, rank, seq]
+    const due = this.#storedDue(token, job)
+    return due === undefined ? undefined : ['later', due, seq]
   }
 
   #storedDue(token: string, [, , seq, , lastDue]: JobRow): number | undefined {

@@ -243,7 +243,7 @@ export class LocalConsumers {
   }
 
   #deliver(consumer: LocalConsumer, held: HeldJob, isPaced: boolean): void {
-    const { token, service, bytes, attempt } = held
+    const { token, service, bytes, attempt, follows } = held
     const id = ++this.#ids
     const delivery: LocalDelivery = {
       id,
@@ -253,6 +253,7 @@ export class LocalConsumers {
       attempt,
       isDoubtful: false,
       isPaced,
+      follows,
       held,
       consumer,
       isFree: false,

@@ -63,6 +63,13 @@ interface Schema {
   /** The same, for the step that stores that outcome. */
   frees: [[predecessor: string, token: string], true]
 
+  // dedupe-table.ts
+  /** The latest job of an id. Empty texts stand for none. */
+  dedupe: [
+    [id: string],
+    readonly [version: number, token: string, earlier: string, attempts: number, expiresAt: number, blob: string],
+  ]
+
   // lock-table.ts
   /** A lock that is held. */
   lock: [[name: string], readonly [version: number, token: number, process: string, id: number]]
@@ -99,7 +106,7 @@ interface Schema {
 }
 
 type Kind = keyof Schema
-type Key<K extends Kind = Kind> = { [Each in K]: [Each, ...Schema[Each][0]] }[K]
+export type Key<K extends Kind = Kind> = { [Each in K]: [Each, ...Schema[Each][0]] }[K]
 export type Row<K extends Kind> = Schema[K][1]
 type Prefix<K extends Kind> = [K, ...KeyPart[]]
 

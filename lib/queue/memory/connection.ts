@@ -186,6 +186,7 @@ export class MemoryConnection implements EmbeddedHost {
         refund: writes(control.refund),
         readiness: writes(control.readiness),
       },
+      deduping: { add: writes(engine.deduping.add) },
       lists: { page: reads(lists.page), held: reads(lists.held) },
       join: writes(engine.join),
       add: writes(engine.add),

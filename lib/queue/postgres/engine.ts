@@ -2,14 +2,14 @@
  * The engine for PostgreSQL. Its connections have no state, so a pooler in transaction mode may stand between.
  *
  * - `schema.ts` and `sql/` have the tables and the functions that change them; `wire.ts` has their arguments
- * - `steps.ts` sends the work of `additions.ts`, `consumers.ts`, `outcomes.ts` and `locks.ts` in one statement
+ * - `steps.ts` sends the work of `additions.ts`, `deduping.ts`, `consumers.ts`, `outcomes.ts` and `locks.ts` together
  * - `lease.ts` renews the lease of this process
  * - `database.ts` calls a function, `lane.ts` gives it a turn, and `seats.ts` a `connection.ts`
  * - `entries.ts` has values and records, `stores.ts` the stores, `blobs.ts` large values, `lists.ts` lists and counts
  * - `open.ts` chooses the thread, and `transactions.ts` adds jobs in the user's transactions
  */
 import { aliveTimers } from '../../common/async/timers.js'
-import { settledWithin } from '../../common/async/wait.js'
+import { settledWithin, sleep } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { nextAttempt } from '../attempts.js'
@@ -23,6 +23,7 @@ import type {
   Engine,
   EngineConsumer,
   EngineControl,
+  EngineDeduping,
   EngineDirectory,
   EngineLists,
   EngineLocks,
@@ -47,6 +48,7 @@ import { batched } from './calls.js'
 import { statementMs } from './connection.js'
 import { Consumers } from './consumers.js'
 import { Database, type Functions } from './database.js'
+import { checkDeduping, Deduping, nextPauseMs } from './deduping.js'
 import { entriesOf } from './entries.js'
 import { Holders } from './holders.js'
 import { Lane } from './lane.js'
@@ -85,6 +87,13 @@ export class PostgresEngine implements Engine {
     refund: async (delivery) => (this.#consumers.unpace(delivery) ? this.#refund(delivery.service) : undefined),
     readiness: (delivery, after) => this.#readiness(delivery, after),
   }
+  readonly deduping: EngineDeduping = {
+    add: async (job) => {
+      checkDeduping(this.setup)
+      this.#ifOpen(this.#consumers).wake(toHex(job.service))
+      return this.#deduping.add(job)
+    },
+  }
   readonly directory: EngineDirectory = {
     announce: (peer) => this.#announce(peer),
     peers: () => this.#call('peers', {}),
@@ -99,6 +108,7 @@ export class PostgresEngine implements Engine {
   readonly #lease: Lease
   readonly #steps: Steps
   readonly #additions = new Additions()
+  readonly #deduping: Deduping
   readonly #consumers: Consumers
   readonly #outcomes: Outcomes
   readonly #locks: Locks
@@ -106,6 +116,8 @@ export class PostgresEngine implements Engine {
   /** Calls besides steps that are under way. */
   readonly #calls = new Set<Promise<unknown>>()
   readonly #joined = new Set<string>()
+  /** How many cancellations wait for a job that another transaction has locked. */
+  #lockedAborts = 0
   #closed: Promise<void> | undefined
 
   static async open(source: Source, settings: EngineSettings): Promise<PostgresEngine> {
@@ -153,7 +165,8 @@ export class PostgresEngine implements Engine {
     this.#consumers = new Consumers(steps, new Holders(lease.process, installed.version > 1 ? comparedMax : Infinity))
     this.#outcomes = new Outcomes(steps)
     this.#locks = new Locks(steps, lease, installed.version > 1 ? comparedMax : Infinity)
-    steps.parts.push(this.#additions, this.#consumers, this.#outcomes, this.#locks)
+    this.#deduping = new Deduping(steps)
+    steps.parts.push(this.#additions, this.#deduping, this.#consumers, this.#outcomes, this.#locks)
     const { records, values } = entriesOf(this.#functions, this.#functionsOf(forLeases), () => steps.request())
     this.records = records
     this.values = values
@@ -290,14 +303,26 @@ export class PostgresEngine implements Engine {
   async #abort(token: string, outcome: Uint8Array, isDead: boolean): Promise<Uint8Array | undefined> {
     const args = { token, is_dead: isDead, keep: this.#keepMs }
     const bytes = await (this.setup.version > 1
-      ? this.#abortWithOthers({ ...args, outcome: toHex(outcome) }, outcome.length)
+      ? this.#abortOnceFree({ ...args, outcome: toHex(outcome) }, outcome.length)
       : this.#change('abort', args, outcome).then(({ aborted }) => aborted?.[0]?.[0]))
     return bytes === undefined ? undefined : bytesOf(bytes)
   }
 
+  async #abortOnceFree(job: object, size: number): Promise<Hex | undefined> {
+    for (let pauseMs = 0; ;) {
+      const bytes = await this.#abortWithOthers(job, size)
+      if (bytes !== null) return bytes
+      pauseMs = nextPauseMs(pauseMs, ++this.#lockedAborts)
+      await sleep(aliveTimers, pauseMs)
+      this.#lockedAborts--
+    }
+  }
+
+  /** Resolves to null for a job that another transaction has locked. */
   readonly #abortWithOthers = batched(async (jobs: object[]) => {
-    const { tried = [], aborted = [] } = await this.#change('abort_some', jobs)
-    const bytesAt = new Map(aborted.map(([bytes, , at]) => [at, bytes]))
+    const { tried = [], aborted = [], locked = [] } = await this.#change('abort_some', jobs)
+    const bytesAt = new Map<unknown, Hex | null>(aborted.map(([bytes, , at]) => [at, bytes]))
+    for (const [at] of locked) bytesAt.set(at, null)
     return tried.map((_, at) => bytesAt.get(at))
   })
 

@@ -16,6 +16,7 @@
 import { addingFunctions } from './sql/adding.js'
 import { blobFunctions } from './sql/blobs.js'
 import { callingFunctions } from './sql/calling.js'
+import { dedupingFunctions } from './sql/deduping.js'
 import { holdingFunctions } from './sql/holding.js'
 import { itemFunctions } from './sql/items.js'
 import { leasingFunctions } from './sql/leasing.js'
@@ -32,6 +33,7 @@ const logic = [
   ...blobFunctions,
   ...waitFunctions,
   ...addingFunctions,
+  ...dedupingFunctions,
   ...holdingFunctions,
   ...leasingFunctions,
   ...stepFunctions,

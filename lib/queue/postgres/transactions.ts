@@ -5,7 +5,8 @@ import type { Engine, EngineNotices, EngineTransactions } from '../engine.js'
 import { isPool } from './address.js'
 import { piecesOf } from './blobs.js'
 import { queueError } from './connection.js'
-import { type Installed, jobArgument, type Staged } from './wire.js'
+import { checkDeduping } from './deduping.js'
+import { dedupedArgument, type Installed, jobArgument, type Staged } from './wire.js'
 
 /** Nothing reports the user's commit. So steps follow a job at doubling intervals, up to the next look. */
 const firstStepMs = 10
@@ -44,12 +45,20 @@ export function transactionsOf(engine: Engine, installed: Installed, notices: En
           'what runs the transaction, with query(text, values), such as pool.connect() gives',
         )
       }
-      const args = { process: notices.process, place, jobs: [jobArgument(job, blob?.id)] }
+      if ('id' in job) checkDeduping(installed)
+      const args = {
+        process: notices.process,
+        place,
+        jobs: ['id' in job ? dedupedArgument(job) : jobArgument(job, blob?.id)],
+      }
       try {
         let result: unknown
         for (const [piece, bytes] of blob === undefined ? [[]] : piecesOf(installed, blob.bytes)) {
           const payload = bytes === undefined ? null : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
           result = await client.query(statement, [JSON.stringify({ ...args, ...piece }), payload])
+        }
+        if ('id' in job && stagedIn(result) === undefined) {
+          throw refuse('client', client, 'an object whose query() resolves to the rows, as they have the token')
         }
         if (pauseMs > firstStepMs) stepIn(firstStepMs)
         const staged = stagedIn(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }

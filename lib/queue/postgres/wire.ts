@@ -1,5 +1,5 @@
 /** What the engine sends to the functions in `sql/`, and what they return. Bytes travel in JSON as `\x` and hex. */
-import type { NewJob, Readiness } from '../engine.js'
+import type { DedupedJob, NewJob, Readiness } from '../engine.js'
 
 export const priorityMax = 10
 
@@ -30,6 +30,8 @@ export interface Staged {
   readonly isInTransaction: boolean
   /** Predecessors that the transaction does not see. */
   readonly unknown: string[]
+  /** Only for a {@link DedupedArgument}. */
+  readonly token?: string
 }
 
 export type Hex = string
@@ -66,7 +68,6 @@ export interface JobArgument {
 
 export function jobArgument(job: NewJob, blob?: string): JobArgument {
   const { token, service, bytes, priority, isKeyed, delayMs, after } = job
-  const expiresAt = after?.expiresAt ?? Infinity
   return {
     token,
     service: toHex(service),
@@ -75,9 +76,20 @@ export function jobArgument(job: NewJob, blob?: string): JobArgument {
     is_keyed: isKeyed,
     delay: Math.ceil(delayMs),
     predecessors: after?.tokens,
-    expires: expiresAt < Number.MAX_SAFE_INTEGER ? Math.max(0, Math.ceil(expiresAt)) : undefined,
+    expires: momentOf(after?.expiresAt ?? Infinity),
     blob,
   }
+}
+
+export type DedupedArgument = JobArgument & Pick<DedupedJob, 'id' | 'replaces' | 'attempts'>
+
+export function dedupedArgument(job: DedupedJob): DedupedArgument {
+  const { id, replaces, attempts, expiresAt, blob } = job
+  return { ...jobArgument(job, blob), id, replaces, attempts, expires: momentOf(expiresAt) }
+}
+
+function momentOf(ms: number): number | undefined {
+  return ms < Number.MAX_SAFE_INTEGER ? Math.max(0, Math.ceil(ms)) : undefined
 }
 
 /** What happens to a held job. `check` reads its predecessors; `verify` only asks whether it is still held. */
@@ -112,6 +124,7 @@ export interface StepArguments {
   /** Whether the sender heeds the event `postponed`. */
   may_postpone?: boolean
   changes?: readonly (Change & DeliveryKey)[]
+  deduped?: readonly DedupedArgument[]
   held?: readonly string[]
   /** The holders whose jobs `held` lists. */
   compared?: readonly [first: string, last: string]
@@ -138,7 +151,19 @@ interface EventFields {
   dropped: [token: string, id: number]
   /** A job was stored although a predecessor is unknown. */
   orphan: [token: string, id: number, service: Hex, predecessor: string]
-  job: [at: number, token: string, id: number, turn: number, attempt: number, ...flags: [boolean, boolean], bytes: Hex]
+  /** `at` is the position in the list. Null: another transaction has locked the id or its job. */
+  deduped: [at: number, token: string | null]
+  job: [
+    at: number,
+    token: string,
+    id: number,
+    turn: number,
+    attempt: number,
+    isDoubtful: boolean,
+    isPaced: boolean,
+    bytes: Hex,
+    follows?: string | null,
+  ]
   /** A consumer may find more jobs after this time. */
   later: [at: number, ms: number]
   /** Where a consumer's next search may begin. `passed`: the index entries that a search from the start has read. */
@@ -149,6 +174,8 @@ interface EventFields {
   /** `at` is the position in the list of `abort_some`. */
   aborted: [bytes: Hex, wasHeld: boolean, at?: number | null]
   tried: [at: number]
+  /** Another transaction has locked the job, so it was not cancelled. */
+  locked: [at: number]
   cancelled: [token: string, id: number]
   /** Null if the outcome did not fit into the result. */
   outcome: [token: string, outcome: Hex | null]

@@ -17,6 +17,7 @@ import type {
   Engine,
   EngineConsumer,
   EngineControl,
+  EngineDeduping,
   EngineDirectory,
   EngineLists,
   EngineLock,
@@ -110,6 +111,7 @@ export class ThreadEngine implements Engine {
   values?: EngineValues
   stores?: EngineStores
   control?: EngineControl
+  deduping?: EngineDeduping
   lists?: EngineLists
   directory?: EngineDirectory
   notices?: EngineNotices
@@ -394,6 +396,9 @@ export class ThreadEngine implements Engine {
         keys: (range) => this.#request('stores.keys', range),
         clear: (range) => this.#request('stores.clear', range),
       }
+    }
+    if (capabilities.includes('deduping')) {
+      this.deduping = { add: (job) => this.#request('deduping.add', { ...job, bytes: detached(job.bytes) }) }
     }
     if (capabilities.includes('lists')) {
       this.lists = {

@@ -165,6 +165,8 @@ function answersOf(engine: Engine): Answers {
     'stores.keys': (args) => stores().keys(...args),
     'stores.clear': (args) => stores().clear(...args),
 
+    'deduping.add': (args) => need(engine, 'deduping', 'the request').add(...args),
+
     'lists.page': (args) => lists().page(...args),
     'lists.held': (args) => lists().held(...args),
 

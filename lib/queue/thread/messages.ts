@@ -5,6 +5,7 @@ import type {
   Delivery,
   Engine,
   EngineControl,
+  EngineDeduping,
   EngineDirectory,
   EngineLists,
   EngineNotices,
@@ -48,6 +49,7 @@ type ThreadCalls = CallsOf<Omit<Engine, Capability | keyof CallbackMethods | 'pr
   CallsOf<Required<EngineValues>, 'values.'> &
   CallsOf<Required<EngineRecords>, 'records.'> &
   CallsOf<Omit<EngineStores, 'changeInPlace'>, 'stores.'> &
+  CallsOf<EngineDeduping, 'deduping.'> &
   CallsOf<EngineLists, 'lists.'> &
   CallsOf<EngineDirectory, 'directory.'> &
   CallsOf<Pick<EngineNotices, 'receive' | 'refused'>, 'notices.'> &

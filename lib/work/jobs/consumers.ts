@@ -273,6 +273,7 @@ export class Consumers {
     if (consumer.isClosed) return this.#skip(delivery, () => settlement.notBegun(delivery))
     this.#parts.claims.hold(delivery.token)
     if (job.after !== undefined) return this.#admitAfter(consumer, delivery, job, job.after)
+    if (delivery.follows !== undefined) return this.#admitSuccessor(consumer, delivery, job, delivery.follows)
     this.#enter(consumer, delivery, job)
     return undefined
   }
@@ -302,6 +303,19 @@ export class Consumers {
     claims.release(delivery.token)
     if (readiness === 'waits') return
     await this.#skip(delivery, () => settlement.predecessorFailed(delivery, readiness.failed))
+  }
+
+  /** Runs a successor once the handler of the job before has ended, which a cancellation does not wait for. */
+  async #admitSuccessor(consumer: Consumer, delivery: Delivery, job: JobRecord, earlier: string): Promise<void> {
+    const { claims } = this.#parts
+    this.#wait(consumer, delivery, () => undefined)
+    await claims
+      .untilFree(earlier, () => !consumer.waiting.has(delivery))
+      .catch((error: unknown) => {
+        if (consumer.waiting.delete(delivery)) claims.release(delivery.token)
+        throw error
+      })
+    if (consumer.waiting.delete(delivery)) this.#enter(consumer, delivery, job)
   }
 
   /** Runs the job in the next free slot. */

@@ -1,7 +1,7 @@
 import { CallTrace } from '../tracing.js'
 import type { EnqueueOptions } from '../types.js'
 import { encodeJob, type JobRecord, type StoredValue } from './job.js'
-import { keyedToken, newToken } from './token.js'
+import { dedupeId, keyedToken, newToken } from './token.js'
 import type { JobStore } from './job-store.js'
 import { OutcomeCounts } from '../stats.js'
 import type { PeerPort } from '../../peer/port.js'
@@ -10,7 +10,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { describe } from '../../common/arguments.js'
 import { enqueueSettings, nameBytes } from '../options.js'
 import { need } from '../../queue/capabilities.js'
-import type { DatabaseClient, NewJob } from '../../queue/engine.js'
+import type { DatabaseClient, DedupedJob, NewJob } from '../../queue/engine.js'
 import { warnOfUnknown } from '../../queue/predecessors.js'
 import { warnOnce } from '../../common/warnings.js'
 
@@ -23,6 +23,8 @@ export class Producer {
   readonly #port: PeerPort
   readonly #store: JobStore
   readonly #health: QueueHealth
+  /** For each id of `dedupe` with a blob under way: resolves when its last call has gone to the engine. */
+  readonly #uploads = new Map<string, Promise<unknown>>()
 
   constructor(port: PeerPort, store: JobStore, health: QueueHealth) {
     this.#port = port
@@ -53,8 +55,10 @@ export class Producer {
   }
 
   async #add(service: string, value: unknown, settings: Settings, trace: Uint8Array | undefined): Promise<string> {
-    const { after, client } = settings
+    const { after, client, dedupe } = settings
+    if (dedupe !== undefined) need(this.#store.engine, 'deduping', 'dedupe')
     if (client !== undefined) return this.#addInTransaction(client, service, value, settings, trace)
+    if (dedupe !== undefined) return this.#addDeduped(dedupeId(service, dedupe), service, value, settings, trace)
     if (after !== undefined) need(this.#store.engine, 'control', 'after')
     const stored = this.#store.put(value, 'input')
     const input = stored instanceof Promise ? await stored : stored
@@ -64,6 +68,27 @@ export class Producer {
     if (result === 'dropped') this.#store.dropBlob(input)
     else if (typeof result === 'object') warnOfUnknown(service, job.token, result.unknown)
     return job.token
+  }
+
+  /** A call waits for the blobs of earlier ones with its id. Otherwise an older input could replace a newer one. */
+  #addDeduped(
+    id: string,
+    service: string,
+    value: unknown,
+    settings: Settings,
+    trace: Uint8Array | undefined,
+  ): Promise<string> {
+    const deduping = need(this.#store.engine, 'deduping', 'dedupe')
+    const add = (input: StoredValue): Promise<string> =>
+      deduping.add(deduped(this.#newJob(service, input, settings, trace), id, input, settings))
+    const [stored, earlier] = [this.#store.put(value, 'input'), this.#uploads.get(id)]
+    if (!(stored instanceof Promise) && earlier === undefined) return add(stored)
+    const sent = Promise.allSettled([earlier, stored]).then(async () => ({ token: add(await stored) }))
+    const upload: Promise<unknown> = Promise.allSettled([sent]).then(
+      () => this.#uploads.get(id) === upload && this.#uploads.delete(id),
+    )
+    this.#uploads.set(id, upload)
+    return sent.then(({ token }) => token)
   }
 
   /** Nothing is awaited before the statement, so it precedes a commit that the caller sends without waiting. */
@@ -77,7 +102,9 @@ export class Producer {
     const transactions = need(this.#store.engine, 'transactions', 'client')
     const { input, blob } = this.#store.prepare(value)
     const job = this.#newJob(service, input, settings, trace)
-    const { isInTransaction, unknown } = await transactions.add(client, job, blob)
+    const { dedupe } = settings
+    const added = dedupe === undefined ? job : deduped(job, dedupeId(service, dedupe), input, settings)
+    const { isInTransaction, unknown, token = job.token } = await transactions.add(client, added, blob)
     if (!isInTransaction) {
       const remedy = 'pass the connection that has run begin, and not a pool'
       const cause = `client of ${describe(service)} is in no transaction, so a rollback cannot remove the job`
@@ -85,7 +112,7 @@ export class Producer {
     }
     // the job is added, so a queue that fails only costs the warning
     if (unknown.length > 0) this.#warnOfUnknown(job, unknown).catch(() => undefined)
-    return job.token
+    return token
   }
 
   #newJob(service: string, input: StoredValue, settings: Settings, trace: Uint8Array | undefined): NewJob {
@@ -110,4 +137,9 @@ export class Producer {
     const unknown = tokens.find((_, at) => known[at] === false)
     if (unknown !== undefined) warnOfUnknown(job.service, job.token, unknown)
   }
+}
+
+function deduped(job: NewJob, id: string, { blob }: StoredValue, settings: Settings): DedupedJob {
+  const { replaces, attempts, expiresAt } = settings
+  return { ...job, id, replaces, attempts, expiresAt, blob }
 }

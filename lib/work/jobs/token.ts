@@ -36,6 +36,11 @@ export function keyedToken(service: string, key: string): string {
   return createHash('sha256').update(`${service}\0${key}`).digest('base64url').slice(0, 24)
 }
 
+/** What the engines know of an id of `dedupe`. The length tells a NUL in the service from one in the id. */
+export function dedupeId(service: string, id: string): string {
+  return keyedToken(`${service.length} ${service}`, id)
+}
+
 function timePrefix(nowMs: number): string {
   if (nowMs === lastMs) return lastPrefix
   let [prefix, rest] = ['', Math.max(0, Math.floor(nowMs))]

@@ -1,8 +1,8 @@
 /** Draws a plan of durable work. Each seed first draws which commands and faults it has at all. */
 import { happens, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
-import { scheduleIds, type Command, type Fault, type Plan, type Step, type World } from './plan.js'
+import { scheduleIds, type Command, type Fault, type JobStep, type Plan, type Step, type World } from './plan.js'
 
-const features = ['after', 'cancel', 'retry', 'pause', 'limit', 'schedule', 'lock'] as const
+const features = ['after', 'dedupe', 'cancel', 'retry', 'pause', 'limit', 'schedule', 'lock'] as const
 const faults = ['crash', 'stop', 'stall', 'cut', 'away', 'fail', 'jump', 'outage'] as const
 
 type Feature = (typeof features)[number]
@@ -34,6 +34,7 @@ class Script {
   readonly #steps: Step[] = []
   /** A schedule keeps its definition, so that all its times are known. */
   readonly #schedules = new Map<string, Command>()
+  readonly #deduped = new Set<number>()
   #jobs = 0
 
   constructor(world: World, chosen: readonly Feature[], kinds: readonly FaultKind[], random: Random) {
@@ -58,6 +59,14 @@ class Script {
   }
 
   #job(): Command {
+    const step = this.#plainJob()
+    if (!this.#features.includes('dedupe') || happens(this.#random, 0.3)) return step
+    this.#deduped.add(step.job)
+    const dedupe = { id: this.#oneOf('x', 'x', 'y'), replace: happens(this.#random, 0.5) }
+    return { ...step, isKeyed: false, after: [], dedupe }
+  }
+
+  #plainJob(): JobStep {
     const hasAfter = this.#features.includes('after') && this.#jobs > 0 && happens(this.#random, 0.5)
     const after = hasAfter ? Array.from({ length: this.#oneOf(1, 1, 3) }, () => this.#recentJob()) : []
     return {
@@ -68,7 +77,7 @@ class Script {
       attempts: this.#oneOf(1, 2, 5),
       priority: this.#oneOf(0, 0, 0, 7),
       isKeyed: happens(this.#random, 0.3),
-      after,
+      after: after.filter((job) => !this.#deduped.has(job)),
       ...(happens(this.#random, 0.1) && { expiresInMs: this.#oneOf(50, 3_000) }),
       takesMs: this.#oneOf(0, 0, 5, 100, 1_500),
       throws: this.#oneOf(0, 0, 0, 0, 1, 5),

@@ -24,6 +24,7 @@ export class JobModel {
 
   check(): void {
     for (const enqueue of this.#enqueues.values()) {
+      if (enqueue.command.dedupe !== undefined) continue
       const runs = this.#history.handlers.filter(({ subject }) => subject === enqueue.command.job)
       this.#checkOutcomes(enqueue, runs)
       this.#checkCancellations(enqueue, runs)

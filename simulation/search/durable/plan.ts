@@ -24,6 +24,8 @@ export interface JobStep {
   /** With a key, the program repeats an `enqueue` that fails. */
   readonly isKeyed: boolean
   readonly after: readonly number[]
+  /** Such a job has no key and no predecessors, and is no predecessor. */
+  readonly dedupe?: { readonly id: string; readonly replace: boolean }
   readonly expiresInMs?: number
   readonly takesMs: number
   /** So many attempts throw. */

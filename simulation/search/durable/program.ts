@@ -113,6 +113,7 @@ export class Program {
       priority,
       backoff: 100,
       ...(isKeyed && { key: `job ${job}` }),
+      ...(step.dedupe && { dedupe: step.dedupe.id, replace: step.dedupe.replace }),
       ...(step.after.length > 0 && { after: step.after.map((each) => this.#setting.tokens.get(each) as string) }),
       ...(expiresInMs !== undefined && { expiresAt: this.#clock.wall() + expiresInMs }),
     }

@@ -1,5 +1,6 @@
 import { Findings, type RuleFinding } from '../findings.js'
 import type { Tally } from '../tally.js'
+import { checkDedupes } from './dedupe-model.js'
 import type { History } from './history.js'
 import { JobModel } from './job-model.js'
 import { checkLocks } from './lock-model.js'
@@ -25,6 +26,7 @@ export function judge(world: World, history: History): Outcome {
   const { tally, check } = findings
   for (const { at, message } of history.errors) check('errors', false, at, () => message)
   new JobModel(world, history, check).check()
+  checkDedupes(world, history, check)
   checkSchedules(history, check)
   checkLocks(world, history, check)
   for (const { command } of history.calls) tally.addAll('steps', { [command.op]: 1 })

@@ -15,6 +15,7 @@ import { childEnv, tsx } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { contract } from '../fixtures/contract.js'
 import { controlContract } from '../fixtures/control-contract.js'
+import { dedupeContract } from '../fixtures/dedupe-contract.js'
 import { fillMeta } from '../fixtures/full-meta.js'
 import type { TestQueue } from '../fixtures/workshop.js'
 
@@ -30,6 +31,7 @@ t.test('durable work in a folder', (t) =>
   contract(t, newQueue, { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }),
 )
 
+t.test('dedupe in a folder', async (t) => dedupeContract(t, await newQueue()))
 t.test('control of jobs in a folder', (t) => controlContract(t, () => newQueue(1_000)))
 
 async function folderOf(t: Test): Promise<string> {

@@ -34,7 +34,7 @@ t.test('fixed seeds break no rule, and the report counts what they hit', async (
 t.test('fixed seeds of durable work break no rule', async (t) => {
   const { code, output } = await search(t, '--durable', '--seed', '1', '--count', '20')
   t.equal(code, 0, output)
-  t.match(output, /^faults: .*\bcrash [1-9].*\nchecks: .*\blimit [1-9].*\bpause [1-9]/m)
+  t.match(output, /^faults: .*\bcrash [1-9].*\nchecks: .*\bdedupe [1-9].*\blimit [1-9].*\bpause [1-9]/m)
 })
 
 t.test('fixed seeds of entities break no rule', async (t) => {

@@ -140,6 +140,7 @@ end`,
 /**
  * Adds a job or a `Piece` of its blob in the user's transaction, and locks no other row. Returns the predecessors that
  * it does not see. It keeps the final outcomes that it sees, as they may expire before the commit.
+ * For a `DedupedArgument` it returns the token instead, and locks the waiting job.
  *
  * A paused process has lost its row, and a moved database has another place. So either one proves the right database.
  */
@@ -159,6 +160,13 @@ begin
   if payload is not null then perform write_blob#(args->'jobs'->0->>'blob', args, payload, null); end if;
   if ${has('piece')} then return; end if;
   perform raise_serials#();
+  if args->'jobs'->0->'id' is not null then
+    job.token := dedupe#(args->'jobs'->0, true, ${clock});
+    -- no step would learn of the commit otherwise
+    insert into nudges (id, token, made_by) values (nextval('serials'), job.token, txid_current());
+    return next to_json(job.token);
+    return;
+  end if;
   job := (parse#(args->'jobs', ${clock}))[1];
   if job.predecessors is not null then
     with fates as materialized (

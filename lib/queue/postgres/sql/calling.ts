@@ -1,4 +1,5 @@
 /** The procedures through which clients call the functions. A procedure can commit, which a function cannot. */
+import { lockOfId } from './deduping.js'
 import { helper, leaseMs } from './define.js'
 
 /** An answer of this size may not fit into the buffers of a socket. */
@@ -58,10 +59,18 @@ const enqueue = `
 create procedure @.enqueue#(args text, payload bytea, inout it text) language plpgsql as $$
 declare
   refusal text;
+  given jsonb := args;
+  deduped text := given->'jobs'->0->>'id';
 begin
   ${tryCommit}
-  it := json_build_object('isInTransaction', refusal = @.block_refusal#(),
-    'unknown', array(select * from @.stage#(args::jsonb, payload)));
+  if deduped is null then
+    it := json_build_object('isInTransaction', refusal = @.block_refusal#(),
+      'unknown', array(select * from @.stage#(given, payload)));
+  else
+    ${lockOfId('deduped')};
+    it := json_build_object('isInTransaction', refusal = @.block_refusal#(),
+      'unknown', '[]'::json, 'token', (select * from @.stage#(given, payload)));
+  end if;
 end$$;
 `
 

@@ -5,6 +5,7 @@
  *
  * To avoid deadlocks, a function waits for rows only in this order: a fence, its process, the counter `sweep`, new keys
  * by token, held jobs by token, the counter `lock token`. It skips all other rows that are locked.
+ * A user's transaction may lock an id of `dedupe` and its waiting job for long.
  */
 
 /** A process that has not renewed its lease for this long loses its jobs and locks. */
@@ -24,6 +25,9 @@ export const sentBytesMax = 1 << 19
 export const linkBytes = 400
 /** One part of a statement begins with no further job after this many links. */
 export const linksMax = Math.floor(bytesMax / linkBytes)
+
+/** The expiry of a successor's wait; see `deduping.ts`. No other job has it. */
+export const neverMs = Number.MAX_SAFE_INTEGER
 
 /**
  * A queue is empty one minute and has a million jobs the next, so statistics mislead the planner. These settings leave

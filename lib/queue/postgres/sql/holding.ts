@@ -1,7 +1,7 @@
 /** Jobs that a process takes, holds and settles. */
 import { slackMs } from '../../pace.js'
 import { priorityMax } from '../wire.js'
-import { bytesMax, comparedMax, helper, isIn, rowsMax } from './define.js'
+import { bytesMax, comparedMax, helper, isIn, neverMs, rowsMax } from './define.js'
 import { recheckMsMin } from './waits.js'
 
 /** Pause before a rate limit is read again that another process has locked. */
@@ -81,7 +81,12 @@ begin
     end if;
     select due into next_due from jobs where service = want.service and state in ('delayed', 'blocked')
     order by due, id limit 1;
-    if found then return next json_build_array('later', want.at, greatest(next_due - now_ms, 1)); end if;
+    if next_due < now_ms and cardinality(overdue) < ${rowsMax} then
+      -- it is locked, perhaps for long by a user's transaction
+      next_due := least(now_ms + (now_ms - next_due) / 4, (select due from jobs
+        where service = want.service and state in ('delayed', 'blocked') and due > now_ms order by due, id limit 1));
+    end if;
+    if next_due is not null then return next json_build_array('later', want.at, greatest(next_due - now_ms, 1)); end if;
     head := find_head#(want.service, want.floors);
     if head.floors is not null then return next json_build_array('floors', want.at, head.floors, head.passed); end if;
     continue when head.head_id is null;
@@ -124,8 +129,9 @@ begin
     taken := cardinality(places);
     return query with held as (
       update jobs set state = 'held', holder = taker, turn = turn + 1, is_parked = false where ctid = any(places)
-      returning rank, id, token, turn, attempt, is_doubtful, bytes)
-    select json_build_array('job', want.at, token, id, turn, attempt, is_doubtful, gap is not null, bytes)
+      returning rank, id, token, turn, attempt, is_doubtful, bytes, expires)
+    select json_build_array('job', want.at, token, id, turn, attempt, is_doubtful, gap is not null, bytes,
+      case when expires = ${neverMs} then (select predecessor from links where waiter = token) end)
     from held order by rank, id;
     rows_left := rows_left - taken;
     if gap is not null and taken > 0 then

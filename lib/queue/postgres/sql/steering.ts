@@ -92,6 +92,14 @@ begin
   end if;
   foreach given in array chosen loop
     return next json_build_array('tried', given->'at');
+    if exists(select from jobs where token = given->>'token' and ${isIn('ready', 'delayed', 'blocked')}) then
+      -- a user's transaction may lock a waiting job for long
+      perform from jobs where token = given->>'token' for update skip locked;
+      if not found then
+        return next json_build_array('locked', given->'at');
+        continue;
+      end if;
+    end if;
     return query select * from abort#(given, (given->>'outcome')::bytea);
   end loop;
 end`,
@@ -101,7 +109,7 @@ const revive = entry(
   'revive',
   `
 begin
-  perform from jobs where token = args->>'token' for update;
+  perform from jobs where token = args->>'token' for update skip locked;
   return query with revived as (
     update jobs set state = 'ready', attempt = 1, outcome = null
     where token = args->>'token' and ${isIn('dead')} returning service)

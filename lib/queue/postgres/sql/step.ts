@@ -25,6 +25,7 @@ begin
   if cardinality(expired) > 0 then return query select * from forget#(expired, ${linksMax}, now_ms); end if;
   has_blobs := sweep_blobs#(now_ms - 2 * ${lingerMs});
   if sweep_items#(now_ms) then return next '["unswept"]'; end if;
+  if sweep_ids#(now_ms) then return next '["unswept"]'; end if;
   overdue := array(select token from jobs where state in ('delayed', 'blocked') and due <= now_ms
     order by due limit ${rowsMax} for update skip locked);
   if cardinality(overdue) > 0 then return query select * from promote#(overdue, true, now_ms); end if;
@@ -103,7 +104,7 @@ begin
   -- A step that only reads need not wait for the disk. All others write the fence, so their commits wait for the
   -- standby even if they find their work done by a commit whose wait was cancelled.
   if is_look or args->'jobs'->0 is not null or cardinality(ended) > 0
-    or ${['wants', 'changes', 'tried_locks'].map(has).join(' or ')}
+    or ${['wants', 'changes', 'deduped', 'tried_locks'].map(has).join(' or ')}
   then
     select number into fence from fences where process = me for update;
     if fence >= own_number then return; end if;
@@ -133,6 +134,7 @@ begin
   if ${has('changes')} then
     return query select * from change#(me, args->'changes', (args->'keep')::bigint, now_ms);
   end if;
+  if ${has('deduped')} then return query select * from dedupe_some#(args->'deduped', now_ms); end if;
 
   if is_look then
     return query select * from reconcile#(coalesce((args->'compared'->>0)::uuid, me),

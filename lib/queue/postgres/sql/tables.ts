@@ -133,6 +133,20 @@ create table @.items (
 create index items_expiry on @.items (expires) where expires is not null;
 `
 
+const dedupes = `
+-- The latest job of each id of dedupe, and the one after which it begins. due: when the sweep looks at the row.
+create table @.dedupes (
+  id text collate "C" primary key,
+  due bigint not null,
+  expires bigint,
+  attempts integer,
+  token text collate "C",
+  earlier text collate "C",
+  blob text
+) ${vacuumed};
+create index dedupes_due on @.dedupes (due);
+`
+
 /** A change of the tables. It runs unless the table or index exists that it creates. */
 export interface TableChange {
   readonly creates: string
@@ -144,4 +158,5 @@ export const tableChanges: readonly TableChange[] = [
   { creates: 'format', sql: firstTables },
   { creates: 'fences', sql: fences },
   { creates: 'items', sql: items },
+  { creates: 'dedupes', sql: dedupes },
 ]

@@ -2,7 +2,7 @@
  * Jobs that wait for a time or for other jobs. A success removes the links to its job, and a failure marks them. So the
  * first remaining link shows that a job still waits. Processes of release 1.2.0 leave links of successes behind.
  */
-import { helper, isIn, linksMax, rowsMax } from './define.js'
+import { helper, isIn, linksMax, neverMs, rowsMax } from './define.js'
 
 /** Nudges end a wait. Two transactions can miss each other, so waiters are checked again, ever more rarely. */
 export const recheckMsMin = 200
@@ -136,9 +136,13 @@ declare
   relieved text[] := '{}';
   doomed text[] := '{}';
   room integer := ${rowsMax};
+  has_moved boolean := false;
 begin
   for nudge in select * from nudges where made_by <> txid_current() order by id for update skip locked loop
     fate := (select state from jobs where token = nudge.token);
+    if fate in ('ready', 'delayed', 'blocked') then
+      return next json_build_array('ready', (select service from jobs where token = nudge.token));
+    end if;
     waiters := array(select waiter from links where predecessor = nudge.token and waiter > nudge.last_waiter
       order by waiter limit room);
     locked := array(select token from jobs where token = any(waiters) for update skip locked);
@@ -156,16 +160,22 @@ begin
         end if;
       end;
     end if;
-    if cardinality(busy) > 0 then
+    if cardinality(busy) = 0 then
+      has_moved := true;
+      if cardinality(waiters) = room then
+        update nudges set last_waiter = waiters[room] where id = nudge.id;
+      else
+        delete from nudges where id = nudge.id;
+      end if;
+    elsif exists(select from jobs where token = any(busy) and expires is distinct from ${neverMs}) then
       return next '["again"]';
-    elsif cardinality(waiters) = room then
-      update nudges set last_waiter = waiters[room] where id = nudge.id;
     else
-      delete from nudges where id = nudge.id;
+      -- a user's transaction may lock a successor for long, so its nudge goes last and asks for no step
+      update nudges set id = nextval('serials') where id = nudge.id;
     end if;
     room := room - least(greatest(cardinality(waiters), 4), room);
     if room = 0 then
-      return next '["again"]';
+      if has_moved then return next '["again"]'; end if;
       exit;
     end if;
   end loop;

@@ -1,0 +1,47 @@
+/**
+ * The latest jobs of each id of `dedupe`. Every method is a part of a transaction.
+ *
+ * The end of a job does not change its entry, so workers of earlier releases need not know this table.
+ */
+import type { DedupedJob } from '../engine.js'
+import type { TypedTable } from './table.js'
+
+const version = 1
+/** A new id checks this many others. Ids are hashes, so about one entry in this many is left over. */
+const checkedMax = 4
+
+export interface LatestJob extends Pick<DedupedJob, 'token' | 'attempts' | 'expiresAt' | 'blob'> {
+  /** The job after which it begins. */
+  readonly earlier: string | undefined
+}
+
+export class DedupeTable {
+  readonly #table: TypedTable
+  readonly #isUnfinished: (token: string) => boolean
+
+  /** @param isUnfinished whether a job waits, is held, or is a dead letter */
+  constructor(table: TypedTable, isUnfinished: (token: string) => boolean) {
+    this.#table = table
+    this.#isUnfinished = isUnfinished
+  }
+
+  get(id: string): LatestJob | undefined {
+    const row = this.#table.get(['dedupe', id])
+    if (row?.[0] !== version) return undefined
+    const [, token, earlier, attempts, expiresAt, blob] = row
+    return { token, earlier: earlier || undefined, attempts, expiresAt, blob: blob || undefined }
+  }
+
+  put(id: string, { token, earlier = '', attempts, expiresAt, blob = '' }: LatestJob): void {
+    if (!this.#table.has(['dedupe', id])) this.#sweepBehind(id)
+    this.#table.put(['dedupe', id], [version, token, earlier, attempts, expiresAt, blob])
+  }
+
+  #sweepBehind(id: string): void {
+    for (const { key, value } of Array.from(this.#table.scan(['dedupe', id], ['dedupe'], checkedMax))) {
+      const [stored, token, earlier] = value
+      if (stored !== version || this.#isUnfinished(token) || (earlier !== '' && this.#isUnfinished(earlier))) continue
+      this.#table.remove(key)
+    }
+  }
+}

@@ -1,0 +1,115 @@
+import { aliveTimers } from '../../common/async/timers.js'
+import { TelepathineError } from '../../common/errors.js'
+import type { DedupedJob } from '../engine.js'
+import type { Call } from './calls.js'
+import { sentBytesMax } from './sql/define.js'
+import type { StepPart, Steps } from './steps.js'
+import { dedupedArgument, type Installed, type StepArguments, type StepEvents } from './wire.js'
+
+/** Most ids in a step. */
+const idsMax = 200
+/** About the JSON around the bytes of a job, which travel as hex. */
+const jsonBytes = 200
+/** A locked job is tried again after a pause that doubles from the first to the second. */
+const lockedMs = 2
+const lockedMsMax = 250
+/** With many locked jobs, the longest pause is this long for each, so that their tries leave time for other work. */
+const pauseMsPerJob = 10
+
+/** The calls for one id, oldest first. */
+interface IdCalls {
+  readonly id: string
+  readonly calls: Omit<Call<DedupedJob, string>, 'bytes'>[]
+  pauseMs: number
+}
+
+/** The pause before the next try of a job that another transaction has locked. @param count of such jobs */
+export function nextPauseMs(lastMs: number, count: number): number {
+  return Math.min(Math.max(lockedMs, 2 * lastMs), Math.max(lockedMsMax, pauseMsPerJob * count))
+}
+
+/** @throws TelepathineError `ERR_OPTION` if the schema has the functions of release 1.2.0 */
+export function checkDeduping({ version, schema }: Installed): void {
+  if (version > 1) return
+  const remedy = 'let its owner run the SQL that "telepathine sql <name>" prints, and restart'
+  throw new TelepathineError('ERR_OPTION', `dedupe needs an upgrade of the schema ${schema}: ${remedy}`)
+}
+
+/**
+ * Jobs with an id of `dedupe` on their way into a step. The calls for one id keep their order, and share one argument.
+ * An id that another transaction has locked waits here, so that it delays no other work.
+ */
+export class Deduping implements StepPart {
+  readonly #steps: Steps
+  readonly #byId = new Map<string, IdCalls>()
+  readonly #due = new Set<IdCalls>()
+  /** The locked ids, with functions that cancel their timers. */
+  readonly #paused = new Map<IdCalls, () => void>()
+
+  constructor(steps: Steps) {
+    this.#steps = steps
+  }
+
+  get isDue(): boolean {
+    return this.#due.size > 0
+  }
+
+  add(job: DedupedJob): Promise<string> {
+    const { id } = job
+    const waiting = this.#byId.get(id) ?? { id, calls: [], pauseMs: 0 }
+    if (waiting.calls.length === 0) this.#due.add(waiting)
+    this.#byId.set(id, waiting)
+    this.#steps.request()
+    return new Promise((resolve, reject) => waiting.calls.push({ item: job, resolve, reject }))
+  }
+
+  contribute(args: StepArguments): (events: StepEvents) => void {
+    const sent: { readonly waiting: IdCalls; readonly count: number; readonly job: DedupedJob }[] = []
+    let bytes = 0
+    for (const waiting of this.#due) {
+      const merged = merge(waiting.calls)
+      bytes += jsonBytes + 2 * (merged.job.bytes.length + merged.job.service.length)
+      if (sent.length === idsMax || (sent.length > 0 && bytes > sentBytesMax)) break
+      sent.push({ waiting, ...merged })
+    }
+    if (sent.length > 0) args.deduped = sent.map(({ job }) => dedupedArgument(job))
+    return ({ deduped = [] }) => {
+      for (const [at, token] of deduped) {
+        const { waiting, count } = sent[at] as (typeof sent)[number]
+        this.#due.delete(waiting)
+        if (token === null) this.#pause(waiting)
+        else this.#resolve(waiting, count, token)
+      }
+    }
+  }
+
+  failed(error: unknown): void {
+    for (const cancelTimer of this.#paused.values()) cancelTimer()
+    for (const { calls } of this.#byId.values()) for (const { reject } of calls) reject(error)
+    for (const each of [this.#byId, this.#due, this.#paused]) each.clear()
+  }
+
+  #resolve(waiting: IdCalls, count: number, token: string): void {
+    for (const { resolve } of waiting.calls.splice(0, count)) resolve(token)
+    waiting.pauseMs = 0
+    if (waiting.calls.length > 0) this.#due.add(waiting)
+    else this.#byId.delete(waiting.id)
+  }
+
+  #pause(waiting: IdCalls): void {
+    waiting.pauseMs = nextPauseMs(waiting.pauseMs, this.#paused.size)
+    const cancelTimer = aliveTimers.after(waiting.pauseMs, () => {
+      this.#paused.delete(waiting)
+      this.#due.add(waiting)
+      this.#steps.request()
+    })
+    this.#paused.set(waiting, cancelTimer)
+  }
+}
+
+/** One job with the effect of the first `count` calls. A job with a blob goes alone, so that the blob is removed. */
+function merge(calls: IdCalls['calls']): { readonly count: number; readonly job: DedupedJob } {
+  const blobAt = calls.findIndex(({ item }) => item.blob !== undefined)
+  const jobs = calls.slice(0, blobAt < 0 ? undefined : Math.max(blobAt, 1)).map(({ item }) => item)
+  return { count: jobs.length, job: jobs.findLast(({ replaces }) => replaces) ?? (jobs[0] as DedupedJob) }
+}
