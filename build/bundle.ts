@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { rolldown, type OutputChunk, type Plugin } from 'rolldown'
 import { inPage, programs } from './contents.js'
-import { packages, writePackages } from './plugins.js'
+import { packages, withoutImportMeta, writePackages } from './plugins.js'
 
 interface Manifest {
   readonly exports: Readonly<Record<string, string | { readonly default: string }>>
@@ -54,7 +54,7 @@ const bundle = await rolldown({
   cwd: root,
   input: Object.fromEntries(entries.map((entry) => [entry, `./${entry}.ts`])),
   platform: 'node',
-  transform: { target: 'node20.19' },
+  transform: { target: 'node20.19', ...withoutImportMeta },
   resolve: { symlinks: false },
   plugins: [pageFiles, packages],
   logLevel: 'warn',

@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
 import { join } from 'node:path'
-import type { Plugin } from 'rolldown'
+import type { InputOptions, Plugin } from 'rolldown'
 
 type Versions = Readonly<Record<string, string>>
 
@@ -26,7 +26,7 @@ const required = { eventemitter2: 'eventemitter2', ipaddr: 'ipaddr.js' }
 export const packages: Plugin = {
   name: 'packages',
   resolveId(name, from, { kind }) {
-    if (from?.startsWith('\0')) return { id: name, external: true }
+    if (from?.startsWith('\0') || name === '#packages') return { id: name, external: true }
     if (kind === 'require-call' && isBuiltin(name)) return `\0builtin:${name.replace('node:', '')}`
     const [variable] = Object.entries(required).find(([, each]) => each === name) ?? []
     if (variable !== undefined) return `\0required:${variable}`
@@ -40,20 +40,44 @@ export const packages: Plugin = {
   },
 }
 
-/** Writes the files that `#packages` stands for in package.json: the first for Node.js, the other for bundlers. */
+/**
+ * Moves `import.meta` into `#packages`. Jest converts the package to CommonJS for projects that use `require`, and
+ * cannot convert that syntax.
+ */
+export const withoutImportMeta = {
+  define: { 'import.meta.url': 'packagesUrl', 'import.meta.resolve': 'resolveImport' },
+  inject: { packagesUrl: ['#packages', 'packagesUrl'], resolveImport: ['#packages', 'resolveImport'] },
+} satisfies InputOptions['transform']
+
+/**
+ * Writes the files that `#packages` stands for in package.json: for Node.js, for Jest's CommonJS, and for bundlers.
+ *
+ * `programs` is never called. Tools that ship only the files in use, such as Next.js, find the programs and their
+ * drivers through it. Bundlers do not see it, as they would demand each optional driver.
+ */
 export function writePackages(dist: string): void {
   const names = Object.entries(required)
-  const constants = names.map(([variable, name]) => `export const ${variable} = require('${name}')\n`)
-  writeFileSync(
-    join(dist, 'lib/common/packages.js'),
-    [
-      `import { createRequire } from 'node:module'\n`,
-      'const require = createRequire(import.meta.url)\n',
-      ...constants,
-    ].join(''),
-  )
-  writeFileSync(
-    join(dist, 'lib/common/imported-packages.js'),
-    names.map(([variable, name]) => `export { default as ${variable} } from '${name}'\n`).join(''),
-  )
+  const write = (file: string, lines: readonly string[]): void =>
+    writeFileSync(join(dist, 'lib/common', file), `${lines.join('\n')}\n`)
+  const meta = [
+    'export const packagesUrl = import.meta.url',
+    'export const resolveImport = (name) => import.meta.resolve(name)',
+  ]
+  write('packages.js', [
+    `import { createRequire } from 'node:module'`,
+    'const require = createRequire(import.meta.url)',
+    ...names.map(([variable, name]) => `export const ${variable} = require('${name}')`),
+    `export const programs = () => [require.resolve('../queue/thread/main.js'), require.resolve('../apps/shim.cjs')]`,
+    ...meta,
+  ])
+  write('packages.cjs', [
+    `const { pathToFileURL } = require('node:url')`,
+    ...names.map(([variable, name]) => `exports.${variable} = require('${name}')`),
+    'exports.packagesUrl = pathToFileURL(__filename).href',
+    'exports.resolveImport = (name) => pathToFileURL(require.resolve(name)).href',
+  ])
+  write('imported-packages.js', [
+    ...names.map(([variable, name]) => `export { default as ${variable} } from '${name}'`),
+    ...meta,
+  ])
 }

@@ -15,6 +15,8 @@ export function packagedProgram(path: string, module: string | undefined = impor
   const file = module?.endsWith('.ts') ? path.replace(/\.js$/, '.ts') : path
   const program = module === undefined ? undefined : new URL(`../${file}`, module)
   if (program && existsSync(program)) return program
-  const mend = 'exclude telepathine from the bundle (for esbuild: --external:telepathine) and install it beside it'
+  const mend =
+    'exclude telepathine from the bundle (for esbuild: --external:telepathine; for Next.js: serverExternalPackages) ' +
+    'and install it beside it'
   throw new TelepathineError('ERR_OPTION', `${path} is missing, because telepathine was bundled: ${mend}`)
 }
