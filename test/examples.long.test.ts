@@ -58,6 +58,7 @@ t.test('this file runs every example', async (t) => {
     'counter.js',
     'cron.js',
     'nest',
+    'notes',
     'online.js',
     'ratelimit.js',
     'rooms',

@@ -1,0 +1,99 @@
+/** Tests examples/notes in a browser. */
+import type { Page } from 'playwright-core'
+import t, { type Test } from 'tap'
+import { openBrowser } from '../dashboard/fixtures/browser.js'
+import { Newcomer, type Running } from '../fixtures/newcomer.js'
+import { freePorts } from '../fixtures/script.js'
+import { until } from '../fixtures/until.js'
+import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
+
+t.setTimeout(300_000)
+const browser = await openBrowser()
+t.teardown(() => browser.close())
+const newcomer = await Newcomer.create(t)
+await newcomer.bring('examples')
+for (const name of ['express', 'express-session', 'express-rate-limit', 'socket.io']) await newcomer.link(name)
+
+/** @param url empty for a folder */
+async function deploy(t: Test, url: string): Promise<void> {
+  const first = await freePorts(2)
+  const all: Running[] = []
+  const start = async (at: number): Promise<Running> => {
+    const seed = url === '' ? `:${first + 1 - at}` : ''
+    const running = newcomer.start(`DATABASE_URL=${url} exec node examples/notes/server.js ${first + at} ${seed}`)
+    all.push(running)
+    t.ok(await running.says((text) => text.includes('is up')), running.output)
+    return running
+  }
+  const stop = async (running: Running): Promise<void> => {
+    running.child.kill('SIGTERM')
+    t.equal(await running.ended, 0, running.output)
+  }
+  const context = await browser.newContext()
+  t.teardown(() => context.close())
+  context.setDefaultTimeout(60_000)
+  const open = async (at: number): Promise<Page> => {
+    const page = await context.newPage()
+    await page.goto(`http://127.0.0.1:${first + at}/`)
+    return page
+  }
+  const shown = (page: Page, text: string) => page.getByText(`anna: ${text}`, { exact: true }).waitFor()
+  const published = (): string[] => all.flatMap(({ output }) => output.match(/(?<=^published ).*/gm) ?? [])
+  const post = async (at: number, path: string, data: object): Promise<number> =>
+    (await context.request.post(`http://127.0.0.1:${first + at}${path}`, { data })).status()
+
+  const old = await Promise.all([start(0), start(1)])
+  const one = await open(0)
+  await one.getByLabel('Name').fill('anna')
+  await one.getByRole('button', { name: 'Log in' }).click()
+  await one.getByLabel('Note of anna').waitFor()
+  const other = await open(1)
+  await other.getByLabel('Note of anna').pressSequentially('<b>tea</b> at five o’clock')
+  for (const page of [one, other]) await shown(page, '<b>tea</b> at five o’clock')
+  t.ok(published().length < 13, `26 keys gave ${published().length} jobs`)
+
+  // the draft outlasts the process that took it
+  await Promise.all([one.waitForResponse('**/draft'), one.getByLabel('Note of anna').fill('before the deploy')])
+  await stop(old[0])
+  await shown(other, 'before the deploy')
+  await one.getByLabel('Note of anna').fill('during the deploy')
+  await one.getByText('The server is away').waitFor()
+  const fresh = [await start(0)]
+  await stop(old[1])
+  fresh.push(await start(1))
+  for (const page of [one, other]) await shown(page, 'during the deploy')
+  await other.getByLabel('Note of anna').fill('after the deploy')
+  for (const page of [one, other]) await shown(page, 'after the deploy')
+  await until(() => published().includes('"after the deploy"'))
+  const once = ['"after the deploy"', '"before the deploy"', '"during the deploy"']
+  t.strictSame(
+    published()
+      .filter((text) => text.includes('deploy'))
+      .sort(),
+    once,
+  )
+
+  for (const text of [undefined, {}, 'x'.repeat(1_001)]) t.equal(await post(0, '/draft', { text }), 400)
+  await one.getByRole('button', { name: 'Log out' }).click()
+  await one.getByLabel('Name').waitFor()
+  await other.getByLabel('Note of anna').fill('too late')
+  await other.getByText('Log in first.').waitFor()
+
+  const logins = await Promise.all([0, 1, 0, 1, 0, 1].map((at) => post(at, '/login', { name: '' })))
+  t.strictSame(
+    logins.sort((a, b) => a - b),
+    [400, 400, 400, 400, 429, 429],
+    'the login before the deploy still counts',
+  )
+  await one.getByRole('button', { name: 'Log in' }).click()
+  await one.getByText('Too many requests').waitFor()
+  await Promise.all(fresh.map(stop))
+}
+
+t.test('a login, a draft and a rate limit outlast a deploy, in a folder', (t) => deploy(t, ''))
+
+t.test('and with one URL', { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  t.teardown(() => server.remove())
+  await deploy(t, server.url)
+})
