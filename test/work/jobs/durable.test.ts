@@ -382,6 +382,11 @@ t.test('invalid options are refused with the name, the rule and the value', asyn
     [{ priority: 11 }, /^priority must be an integer from 0 to 10, got 11$/],
     [{ expiresAt: NaN }, /expiresAt/],
     [{ key: '' }, /key/],
+    [{ dedupe: '' }, /^dedupe must be a well-formed string/],
+    [{ dedupe: 'a', key: 'b' }, /^key must be left out with dedupe/],
+    [{ dedupe: 'a', after: ['x'.repeat(24)] }, /^after must be left out with dedupe/],
+    [{ dedupe: 'a', replace: 1 }, /^replace must be/],
+    [{ key: 'a', replace: true }, /^replace must be left out without dedupe/],
     [{ ttl: 1 }, /unknown option ttl/],
   ]
   for (const [options, message] of bad) {
@@ -402,6 +407,15 @@ t.test('invalid options are refused with the name, the rule and the value', asyn
   t.throws(() => new Dispatcher(peer, { queue: {} as Queue }), { code: 'ERR_OPTION', message: /openQueue/ })
   await using another = await openQueue('memory:')
   t.throws(() => new Dispatcher(peer, { queue: another }), { code: 'ERR_BUSY' })
+})
+
+t.test('an engine without dedupe refuses it, and names those that have it', async (t) => {
+  const peer = await new Telepathine(0).start().ready()
+  t.teardown(() => peer.stop())
+  await using queue = await openQueue('memory:')
+  Object.assign(queue.of(peer).engine, { deduping: undefined })
+  const message = /^dedupe needs a queue on PostgreSQL .* in a folder .* in memory/
+  await t.rejects(new Dispatcher(peer, { queue }).enqueue('x', 1, { dedupe: 'a' }), { code: 'ERR_OPTION', message })
 })
 
 t.test('without a queue, the error says how to open one', async (t) => {
