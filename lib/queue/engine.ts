@@ -85,7 +85,7 @@ export interface Delivery {
   readonly isDoubtful: boolean
   /** Whether it has used a start of its service's rate limit. */
   readonly isPaced?: boolean
-  /** For a successor: the job before it, if that has failed. The handler of a cancelled job may still run. */
+  /** For a successor: the job before it, if that has failed for good. A cancelled handler may still run. */
   readonly follows?: string | undefined
 }
 

@@ -8,6 +8,10 @@ import type { JobStore } from './job-store.js'
 import type { Settlement } from './settlement.js'
 import type { Holders } from './holders.js'
 
+/** Pause before the peers are asked again whether a cancelled job's handler runs, doubled up to the second. */
+const askAgainMs = 10
+const askAgainMsMax = 1_000
+
 export interface CancellationsParts {
   readonly port: PeerPort
   readonly store: JobStore
@@ -69,7 +73,7 @@ export class Cancellations {
   handlerEnded(token: string, stored: Uint8Array, isOver: () => boolean): Promise<void> | undefined {
     const outcome = isSuccess(stored) ? undefined : decodeOutcome(stored)
     const isCancelled = outcome?.isDone === false && outcome.code === 'ERR_ABORTED'
-    return isCancelled && outcome.message === cancelledMessage ? this.#parts.claims.untilFree(token, isOver) : undefined
+    return isCancelled && outcome.message === cancelledMessage ? this.#untilFree(token, isOver) : undefined
   }
 
   async discard(token: string): Promise<boolean> {
@@ -77,6 +81,13 @@ export class Cancellations {
     if (discarded.kind === 'missing') return false
     if (discarded.bytes !== undefined) this.#dropInput(discarded.bytes)
     return true
+  }
+
+  async #untilFree(token: string, isOver: () => boolean): Promise<void> {
+    const { claims, store } = this.#parts
+    for (let ms = askAgainMs; !isOver() && (await claims.isHeldAnywhere(token)); ms = Math.min(2 * ms, askAgainMsMax)) {
+      await store.pause(ms)
+    }
   }
 
   #aborted(message: string): Uint8Array {

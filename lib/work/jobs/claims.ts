@@ -9,9 +9,6 @@ const answerMs = 2_000
 const recheckMs = 50
 /** A peer with seeds that still knows no other peer after this time counts as alone. */
 const aloneMs = 5_000
-/** Pause before the peers are asked again whether a cancelled job's handler runs, doubled up to the second. */
-const askAgainMs = 10
-const askAgainMsMax = 1_000
 
 /**
  * The jobs that this peer holds, and its claims to doubtful deliveries.
@@ -93,13 +90,6 @@ export class JobClaims {
   async isHeldAnywhere(token: string): Promise<boolean> {
     const [holders] = this.#askers
     return this.has(token) || (await holders?.isHeldElsewhere(token, answerMs)) === true
-  }
-
-  /** Resolves when no live peer holds a job, or the wait `isOver`. */
-  async untilFree(token: string, isOver: () => boolean): Promise<void> {
-    for (let ms = askAgainMs; !isOver() && (await this.isHeldAnywhere(token)); ms = Math.min(2 * ms, askAgainMsMax)) {
-      await this.#store.pause(ms)
-    }
   }
 
   unclaim(delivery: Delivery): void {

@@ -305,17 +305,19 @@ export class Consumers {
     await this.#skip(delivery, () => settlement.predecessorFailed(delivery, readiness.failed))
   }
 
-  /** Runs a successor once the handler of the job before has ended, which a cancellation does not wait for. */
+  /**
+   * Runs a successor unless the cancelled handler before it still runs. Then it goes back to the queue: while it is
+   * held, it would take the place of other jobs, and `replace` would miss it.
+   */
   async #admitSuccessor(consumer: Consumer, delivery: Delivery, job: JobRecord, earlier: string): Promise<void> {
-    const { claims } = this.#parts
+    const { claims, settlement } = this.#parts
     this.#wait(consumer, delivery, () => undefined)
-    await claims
-      .untilFree(earlier, () => !consumer.waiting.has(delivery))
-      .catch((error: unknown) => {
-        if (consumer.waiting.delete(delivery)) claims.release(delivery.token)
-        throw error
-      })
-    if (consumer.waiting.delete(delivery)) this.#enter(consumer, delivery, job)
+    const isEarly = await claims.isHeldAnywhere(earlier).catch(() => true)
+    // it was cancelled or given back meanwhile
+    if (!consumer.waiting.delete(delivery)) return
+    if (!isEarly) return this.#enter(consumer, delivery, job)
+    claims.release(delivery.token)
+    await this.#skip(delivery, () => settlement.notBegun(delivery))
   }
 
   /** Runs the job in the next free slot. */

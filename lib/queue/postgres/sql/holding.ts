@@ -131,7 +131,8 @@ begin
       update jobs set state = 'held', holder = taker, turn = turn + 1, is_parked = false where ctid = any(places)
       returning rank, id, token, turn, attempt, is_doubtful, bytes, expires)
     select json_build_array('job', want.at, token, id, turn, attempt, is_doubtful, gap is not null, bytes,
-      case when expires = ${neverMs} then (select predecessor from links where waiter = token) end)
+      case when expires = ${neverMs} then (select predecessor from links where waiter = held.token
+        and (is_failed or (select state from jobs where token = predecessor) = 'failed')) end)
     from held order by rank, id;
     rows_left := rows_left - taken;
     if gap is not null and taken > 0 then
