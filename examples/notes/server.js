@@ -1,5 +1,5 @@
 // Sessions, a rate limit, a debounced job and Socket.IO on several processes, without Redis.
-// Needs `npm install express express-session express-rate-limit socket.io`, and `lmdb` or `pg`.
+// Needs `npm install express@5 express-session express-rate-limit socket.io`, and `lmdb` or `pg`.
 //
 //   node examples/notes/server.js 9000 :9001                    in the folder ./notes-queue
 //   node examples/notes/server.js 9001 :9000
@@ -47,10 +47,10 @@ app.get('/notes', async (request, response) => {
 app.post('/login', logins, (request, response, next) => {
   const name = request.body?.name
   if (!name || !isText(name, 40)) return response.status(400).send('A name has 1 to 40 characters.')
-  request.session.regenerate((error) => {
+  return request.session.regenerate((error) => {
     if (error) return next(error)
     request.session.user = name // a real application checks a password first
-    response.end()
+    return response.end()
   })
 })
 
@@ -63,7 +63,7 @@ app.post('/draft', async (request, response) => {
   if (name === undefined) return response.status(401).send('Log in first.')
   if (!isText(text, 1_000)) return response.status(400).send('A note has up to 1,000 characters.')
   await work.enqueue('publish', { name, text }, { dedupe: name, replace: true, delay: 1_000 })
-  response.end()
+  return response.end()
 })
 
 async function publish({ name, text }) {

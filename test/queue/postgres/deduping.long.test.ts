@@ -2,9 +2,7 @@ import type pg from 'pg'
 import t, { type Test } from 'tap'
 import type { DedupedJob, Delivery, Engine } from '../../../lib/queue/engine.js'
 import { transactionsOf } from '../../../lib/queue/postgres/transactions.js'
-import { openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
-import { dedupeContract } from '../fixtures/dedupe-contract.js'
 import { noPostgres, password, postgres } from '../fixtures/postgres.js'
 import { earlier, failure, job, receiving, success, TestSchema } from './fixtures/engines.js'
 
@@ -48,10 +46,6 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     )
     await engine.finish(probe as Delivery, success)
   }
-
-  await t.test('keeps the contract', (t) =>
-    dedupeContract(t, { open: () => openQueue(server.url, { name: 'contract' }), remove: async () => undefined }),
-  )
 
   for (const end of ['commit', 'rollback']) {
     await t.test(`a transaction delays only its ids, until its ${end}`, async (t) => {

@@ -3,6 +3,7 @@ import { open } from '../../../lib/queue/postgres/own-pools.js'
 import { openQueue, Queue } from '../../../lib/work/index.js'
 import { contract } from '../fixtures/contract.js'
 import { controlContract, type ForgetfulQueue } from '../fixtures/control-contract.js'
+import { dedupeContract } from '../fixtures/dedupe-contract.js'
 import { lockContract } from '../fixtures/lock-contract.js'
 import { noPgbouncer, noPostgres, password, serverBy, sql } from '../fixtures/postgres.js'
 import { valueContract } from '../fixtures/value-contract.js'
@@ -47,6 +48,8 @@ t.test('a queue on PostgreSQL', { skip }, async (t) => {
   t.jobs = 4
   t.test('does durable work', (t) => contract(t, newQueue, traits))
   t.test('controls jobs', (t) => controlContract(t, newQueue))
+  t.test('controls jobs', (t) => controlContract(t, () => newQueue(1_000)))
+  if (released === undefined) t.test('has dedupe', async (t) => dedupeContract(t, await newQueue()))
   t.test('has locks', async (t) => lockContract(t, (await newQueue()).open))
   t.test('has values', async (t) => valueContract(t, (await newQueue()).open))
 })
