@@ -85,8 +85,6 @@ export interface Delivery {
   readonly isDoubtful: boolean
   /** Whether it has used a start of its service's rate limit. */
   readonly isPaced?: boolean
-  /** For a successor: the job before it, if that has failed for good. A cancelled handler may still run. */
-  readonly follows?: string | undefined
 }
 
 /** Whether a delivery that ends counts as an attempt; see `attempts.ts`. */
@@ -333,6 +331,7 @@ export interface EngineDeduping {
    * - If a job waits, it stays. It gets the new bytes, delay, priority and all attempts if the new job `replaces`, or
    *   if it could not begin any more.
    * - If a job is held, the new one is its successor: it is delivered once that job is finished or a dead letter.
+   *   If that job is cancelled, the successor also waits until its consumer has settled it, or is gone.
    */
   add(job: DedupedJob): Promise<string>
 }

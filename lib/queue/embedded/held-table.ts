@@ -16,8 +16,6 @@ export interface HeldJob {
   /** The id of the process. */
   readonly process: string
   readonly batch: number
-  /** See `Delivery.follows`. */
-  readonly follows?: string | undefined
 }
 
 /** Jobs that were taken together, without those that have been settled. */
@@ -65,11 +63,11 @@ export class HeldTable {
     return removeFrom(this.#batch(process, batch), token)
   }
 
-  /** Removes a job from the batch of any process. Returns whether one had it. */
-  removeToken(token: string): boolean {
+  /** Removes a job from the batch of any process. Returns that process; undefined if none had it. */
+  removeToken(token: string): string | undefined {
     for (const { key, value } of this.#table.all(['held'])) if (value.includes(token)) this.#batch(key[1], key[2])
-    for (const batch of this.#batches.values()) if (removeFrom(batch, token)) return true
-    return false
+    for (const batch of this.#batches.values()) if (removeFrom(batch, token)) return batch.process
+    return undefined
   }
 
   /** Removes and returns all jobs of a process. */

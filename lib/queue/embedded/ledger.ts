@@ -36,6 +36,8 @@ export const priorityMax = 10
 const promotedMax = 1_000
 /** Most jobs of other services that one step of a list passes over. */
 const passedMax = 2_000
+/** The wait of a successor never expires. This time tells it from that of a job with `after`. */
+const successorExpiry = Number.MAX_VALUE
 
 export class Ledger {
   /** The services of the jobs that this transaction has made ready or delayed. */
@@ -99,7 +101,7 @@ export class Ledger {
     } else {
       earlier = [latest?.token, latest?.earlier].find((it) => it !== undefined && this.#fateOf(it) === 'open')
     }
-    const after = earlier === undefined ? undefined : { tokens: [earlier], expiresAt: Infinity }
+    const after = earlier === undefined ? undefined : { tokens: [earlier], expiresAt: successorExpiry }
     this.#store({ ...added, token, after }, place && job ? job[2] : this.#nextSeq(), now)
     this.#dedupes.put(added.id, { ...added, token, earlier })
     return token
@@ -124,8 +126,7 @@ export class Ledger {
       const job = this.#job(token)
       if (job === undefined) continue
       if (taken.length % batchMax === 0) batch = this.#nextSeq()
-      const follows = (this.#waits.isUsed && this.#waits.get(token, job[2])?.failed) || undefined
-      const held = { token, service, bytes: job[3], attempt, process, batch, follows }
+      const held = { token, service, bytes: job[3], attempt, process, batch }
       this.#held.put(held, attempt)
       this.#counts.change(service, JobState.ready, -1)
       this.#counts.change(service, JobState.held, 1)
@@ -168,7 +169,7 @@ export class Ledger {
   /** Returns a job to the queue. False if it is not held any more. */
   requeue(held: HeldJob, attempt: number, delayMs: number, now: number): boolean {
     const job = this.#job(held.token)
-    if (job === undefined || !this.#letGo(held)) return false
+    if (!this.#letGo(held) || job === undefined) return false
     // so that a cancellation finds it among the delayed jobs
     if (delayMs > 0) this.#table.put(['job', held.token], [job[0], job[1], job[2], job[3], now + delayMs])
     this.#wait(held.token, job, attempt, delayMs, now)
@@ -179,7 +180,7 @@ export class Ledger {
   bury(held: HeldJob, outcome: Uint8Array): boolean {
     const { token, service } = held
     const job = this.#job(token)
-    if (job === undefined || !this.#letGo(held)) return false
+    if (!this.#letGo(held) || job === undefined) return false
     this.#table.put(['dead', service, job[2]], [token, outcome])
     this.#counts.change(service, JobState.dead, 1)
     if (this.#waits.isUsed) for (const waiter of this.#waits.waitersOf(token)) this.#wake(waiter)
@@ -311,9 +312,37 @@ export class Ledger {
     const [service, rank, seq] = job
     if (this.#table.take(['ready', service, rank, seq])) return JobState.ready
     if (due !== undefined && this.#table.take(['later', due, seq])) return JobState.later
-    if (this.#held.removeToken(token)) return JobState.held
+    const holder = this.#held.removeToken(token)
+    if (holder !== undefined) {
+      this.#linger(token, holder)
+      return JobState.held
+    }
     const foundDue = this.#storedDue(token, job) ?? this.#searchDue(seq)
     return foundDue !== undefined && this.#table.take(['later', foundDue, seq]) ? JobState.later : undefined
+  }
+
+  // ---- cancelled jobs whose handlers still run
+
+  /** Holds the successor of a cancelled job back, until the process has settled that job or has left. */
+  #linger(token: string, process: string): void {
+    if (!this.#waits.isUsed || this.#table.get(['life', process]) !== 2) return
+    const successor = this.#waits
+      .waitersOf(token)
+      .find((waiter) => this.#waits.get(waiter, this.#job(waiter)?.[2] ?? 0)?.expiresAt === successorExpiry)
+    if (successor !== undefined) this.#table.put(['lingers', token], [process, successor])
+  }
+
+  /** Frees the successor of a cancelled job, if it has one. */
+  endLingering(token: string): void {
+    const [, successor] = this.#table.get(['lingers', token]) ?? []
+    if (successor === undefined) return
+    this.#table.remove(['lingers', token])
+    this.#wake(successor)
+  }
+
+  #isHeldBack(token: string, { failed }: Wait): boolean {
+    const row = failed === '' ? undefined : this.#table.get(['lingers', failed])
+    return row?.[1] === token && this.#table.has(['life', row[0]])
   }
 
   // ---- jobs that wait for others
@@ -344,7 +373,7 @@ export class Ledger {
 
   /** Delays a job while it has to wait for its predecessors, and makes it ready otherwise. */
   #waitForOthers(token: string, job: JobRow, attempt: number, wait: Wait, now: number): void {
-    const isOver = wait.expiresAt <= now || this.#waits.check(token) !== 'waits'
+    const isOver = wait.expiresAt <= now || (this.#waits.check(token) !== 'waits' && !this.#isHeldBack(token, wait))
     const delayMs = isOver ? 0 : Math.min(recheckMs(now - wait.since), Math.ceil(wait.expiresAt - now))
     if (!isOver) this.#waits.put(token, { ...wait, due: now + delayMs })
     this.#wait(token, job, attempt, delayMs, now)
@@ -355,7 +384,7 @@ export class Ledger {
     const job = this.#job(token)
     const wait = job && this.#waits.get(token, job[2])
     const row = wait && this.#table.get(['later', wait.due, wait.seq])
-    if (job === undefined || wait === undefined || row === undefined) return
+    if (job === undefined || wait === undefined || row === undefined || this.#isHeldBack(token, wait)) return
     this.#table.remove(['later', wait.due, wait.seq])
     this.#counts.change(job[0], JobState.later, -1)
     this.#wait(token, job, row[1], 0, 0)
@@ -410,7 +439,7 @@ export class Ledger {
     const { format, release } = formatOf('queue')
     this.#table.put(['format'], format)
     this.#table.put(['release'], release)
-    this.#table.put(['life', process], true)
+    this.#table.put(['life', process], 2)
   }
 
   processes(): string[] {
@@ -426,6 +455,9 @@ export class Ledger {
       this.#wait(token, job, Math.max(firstAttempt, nextAttempt(attempt, counting === 'counted')), 0, now)
     }
     this.#table.remove(['life', process])
+    for (const { key, value } of this.#table.all(['lingers'])) {
+      if (!this.#table.has(['life', value[0]])) this.endLingering(key[1])
+    }
   }
 
   // ---- transactions
@@ -487,7 +519,10 @@ export class Ledger {
   }
 
   #letGo(held: HeldJob): boolean {
-    if (!this.#held.remove(held)) return false
+    if (!this.#held.remove(held)) {
+      this.endLingering(held.token)
+      return false
+    }
     this.#counts.change(held.service, JobState.held, -1)
     return true
   }

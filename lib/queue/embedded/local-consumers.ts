@@ -68,6 +68,7 @@ export class LocalConsumers {
   readonly #parked = new Set<LocalDelivery>()
   readonly #rules = new RuleReader()
   #ids = 0
+  #isClosing = false
   /** When the timer ends; monotonic. */
   #lookAt = Infinity
   #cancelTimer: (() => void) | undefined
@@ -111,6 +112,7 @@ export class LocalConsumers {
   }
 
   stopAll(): void {
+    this.#isClosing = true
     for (const consumer of this.#consumers) consumer.isStopped = true
     this.#consumers.clear()
     this.#cancelTimer?.()
@@ -222,6 +224,7 @@ export class LocalConsumers {
       })
     for (const held of taken ?? []) {
       if (!consumer.isTakeStale || this.#isHeld(held)) this.#deliver(consumer, held, isPaced)
+      else this.#dropCancelled(held)
     }
     // only now, as jobs that were settled during their delivery set `isTakeDue`
     consumer.isTaking = false
@@ -229,6 +232,17 @@ export class LocalConsumers {
     if (taken === undefined) this.#postpone(consumer, againMs)
     else if (consumer.isTakeDue && !consumer.isStopped) void this.#take(consumer)
     else this.#look([consumer])
+  }
+
+  /** A job that was cancelled before its delivery is never settled, so its successor has to be freed here. */
+  #dropCancelled(held: HeldJob): void {
+    const { writer, clock } = this.#parts
+    writer
+      .write((ledger) => ledger.endLingering(held.token))
+      .catch((error: unknown) => {
+        log('%O', error)
+        if (!this.#isClosing) clock.after(againMs, () => this.#dropCancelled(held))
+      })
   }
 
   #takePaced(consumer: LocalConsumer, perSecond: number, now: number): HeldJob[] {
@@ -243,7 +257,7 @@ export class LocalConsumers {
   }
 
   #deliver(consumer: LocalConsumer, held: HeldJob, isPaced: boolean): void {
-    const { token, service, bytes, attempt, follows } = held
+    const { token, service, bytes, attempt } = held
     const id = ++this.#ids
     const delivery: LocalDelivery = {
       id,
@@ -253,7 +267,6 @@ export class LocalConsumers {
       attempt,
       isDoubtful: false,
       isPaced,
-      follows,
       held,
       consumer,
       isFree: false,

@@ -32,8 +32,10 @@ interface Schema {
   /** A dead letter. */
   dead: [[service: string, seq: number], readonly [token: string, outcome: Uint8Array]]
   blob: [[id: string], Uint8Array]
-  /** A process that has the queue open. */
-  life: [[process: string], true]
+  /** A process that has the queue open. 2 if it removes its `lingers`, which releases up to 1.2.0 do not. */
+  life: [[process: string], true | 2]
+  /** A cancelled job whose handler may still run, and which has a successor. */
+  lingers: [[token: string], readonly [process: string, successor: string]]
   /** The last sequence number. */
   seq: [[], number]
   /** The version of this format. */

@@ -208,14 +208,13 @@ export class Consumers implements StepPart {
       if (ms === 0) this.#wake(consumer)
       else if (ms < 2 * lookMs) consumer.cancelTimer = systemClock.after(ms, () => this.#wake(consumer))
     }
-    for (const [at, token, id, turn, attempt, isDoubtful, isPaced, hex, follows] of jobs) {
+    for (const [at, token, id, turn, attempt, isDoubtful, isPaced, hex] of jobs) {
       const consumer = takers[at] as Consumer
       const job = { id: ++this.#ids, key: { token, id, turn, holder: holder.id }, holder, consumer, isPaced }
       holder.keys.add(job.key)
       this.#held.set(job.id, job)
       consumer.held.add(job)
-      const delivery = { id: job.id, token, service: consumer.name, bytes: bytesOf(hex), attempt, isDoubtful, isPaced }
-      consumer.deliver(follows ? { ...delivery, follows } : delivery)
+      consumer.deliver({ id: job.id, token, service: consumer.name, bytes: bytesOf(hex), attempt, isDoubtful, isPaced })
     }
   }
 

@@ -153,17 +153,7 @@ interface EventFields {
   orphan: [token: string, id: number, service: Hex, predecessor: string]
   /** `at` is the position in the list. Null: another transaction has locked the id or its job. */
   deduped: [at: number, token: string | null]
-  job: [
-    at: number,
-    token: string,
-    id: number,
-    turn: number,
-    attempt: number,
-    isDoubtful: boolean,
-    isPaced: boolean,
-    bytes: Hex,
-    follows?: string | null,
-  ]
+  job: [at: number, token: string, id: number, turn: number, attempt: number, ...flags: [boolean, boolean], bytes: Hex]
   /** A consumer may find more jobs after this time. */
   later: [at: number, ms: number]
   /** Where a consumer's next search may begin. `passed`: the index entries that a search from the start has read. */

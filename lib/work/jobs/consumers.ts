@@ -273,7 +273,6 @@ export class Consumers {
     if (consumer.isClosed) return this.#skip(delivery, () => settlement.notBegun(delivery))
     this.#parts.claims.hold(delivery.token)
     if (job.after !== undefined) return this.#admitAfter(consumer, delivery, job, job.after)
-    if (delivery.follows !== undefined) return this.#admitSuccessor(consumer, delivery, job, delivery.follows)
     this.#enter(consumer, delivery, job)
     return undefined
   }
@@ -303,21 +302,6 @@ export class Consumers {
     claims.release(delivery.token)
     if (readiness === 'waits') return
     await this.#skip(delivery, () => settlement.predecessorFailed(delivery, readiness.failed))
-  }
-
-  /**
-   * Runs a successor unless the cancelled handler before it still runs. Then it goes back to the queue: while it is
-   * held, it would take the place of other jobs, and `replace` would miss it.
-   */
-  async #admitSuccessor(consumer: Consumer, delivery: Delivery, job: JobRecord, earlier: string): Promise<void> {
-    const { claims, settlement } = this.#parts
-    this.#wait(consumer, delivery, () => undefined)
-    const isEarly = await claims.isHeldAnywhere(earlier).catch(() => true)
-    // it was cancelled or given back meanwhile
-    if (!consumer.waiting.delete(delivery)) return
-    if (!isEarly) return this.#enter(consumer, delivery, job)
-    claims.release(delivery.token)
-    await this.#skip(delivery, () => settlement.notBegun(delivery))
   }
 
   /** Runs the job in the next free slot. */

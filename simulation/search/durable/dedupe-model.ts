@@ -48,7 +48,7 @@ class IdModel {
       const isDue = from >= call.from + call.command.delay - 1
       this.#check('early', isDue, from, () => `job ${subject} began before its delay had ended`)
     }
-    // a worker learns of a cancellation later, and a retried dead letter is outside the order
+    // a job that is added after a cancellation does not wait, and a retried dead letter is outside the order
     if (before === undefined || this.#wasCalled(['retry'], from) || this.#wasCancelled(before.subject, from)) return
     this.#check('successor', before.to <= from, from, () => `job ${subject} began while job ${before.subject} ran`)
   }

@@ -60,6 +60,27 @@ t.test('a waiting job that has lost its last attempt with its worker is replaced
   t.match(take(ledger), [{ token: 'old', attempt: 1, bytes: { 0: 2 } }])
 })
 
+t.test('the successor of a cancelled job waits until the holder settles that, or leaves', async (t) => {
+  const endings: ((ledger: Ledger, held: HeldJob) => unknown)[] = [
+    (ledger, held) => ledger.finish(held, failure, 1),
+    (ledger, held) => ledger.bury(held, failure),
+    (ledger, held) => ledger.requeue(held, 1, 0, 0),
+    (ledger) => ledger.leave('me', 'counted', 0),
+  ]
+  for (const end of endings) {
+    const ledger = new Ledger(new MemoryTable())
+    ledger.enter('me')
+    transact(ledger, () => ledger.dedupe(deduped('first'), 0))
+    const [held] = take(ledger)
+    transact(ledger, () => ledger.dedupe(deduped('second'), 0))
+    transact(ledger, () => ledger.cancel('first', undefined, failure, 1))
+    transact(ledger, () => ledger.promoteDue(1_000))
+    t.strictSame(take(ledger), [])
+    transact(ledger, () => end(ledger, held as HeldJob))
+    t.equal(take(ledger)[0]?.token, 'second')
+  }
+})
+
 t.test('a worker of 1.2.0 runs a successor after its job, however that ends', async (t) => {
   const released = await releasedModule<{ Ledger: typeof Ledger }>(firstWithPostgres, 'queue/embedded', 'ledger.js')
   const table = new MemoryTable()

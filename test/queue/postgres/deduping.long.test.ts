@@ -123,6 +123,26 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     })
   }
 
+  await t.test('the successor of a cancelled job waits while the holder renews its lease', async (t) => {
+    const { schema, engine } = await setUp(t)
+    const holder = await schema.open(t)
+    const held = await receiving(holder.engine, 1)
+    await holder.engine.deduping.add(deduped('first'))
+    await until(() => held.length === 1)
+    await engine.deduping.add(deduped('second'))
+    await engine.control.cancel('first', failure)
+    const leaseOf = async () => (await schema.sql(`select expires from @.jobs where token = 'first'`))[0]?.['expires']
+    const [lease, received] = [await leaseOf(), await receiving(engine)]
+    await until(async () => Number(await leaseOf()) > Number(lease))
+    await passed(engine, received)
+    t.strictSame(received, [])
+    await holder.engine.close()
+    // stands for the time of the lease
+    await schema.sql(`update @.jobs set expires = expires - 10000 where token = 'first';
+      update @.jobs set due = due - 10000 where token = 'second'`)
+    await until(() => received.length === 1)
+  })
+
   await t.test('a worker of 1.2.0 runs a successor after its job, however that ends', async (t) => {
     const schema = new TestSchema(server.url)
     const old = await released.open({ connectionString: server.url }, { name: schema.name, keepMs: 60_000 })

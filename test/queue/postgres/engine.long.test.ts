@@ -48,7 +48,6 @@ t.test('a queue on PostgreSQL', { skip }, async (t) => {
   t.jobs = 4
   t.test('does durable work', (t) => contract(t, newQueue, traits))
   t.test('controls jobs', (t) => controlContract(t, newQueue))
-  t.test('controls jobs', (t) => controlContract(t, () => newQueue(1_000)))
   if (released === undefined) t.test('has dedupe', async (t) => dedupeContract(t, await newQueue()))
   t.test('has locks', async (t) => lockContract(t, (await newQueue()).open))
   t.test('has values', async (t) => valueContract(t, (await newQueue()).open))

@@ -4,6 +4,9 @@
  *
  * A successor is linked to the running job as to a predecessor, so the functions of release 1.2.0 free it too. Its
  * record names no predecessor, so its worker runs it after a failure as well.
+ *
+ * The handler of a cancelled job may still run. Its row then has a lease in `expires`, which the looks of its holder
+ * renew. The successor waits for the end of that lease.
  */
 import { helper, isIn, neverMs, rowsMax } from './define.js'
 import { recheckMsMin } from './waits.js'

@@ -26,7 +26,7 @@ export const linkBytes = 400
 /** One part of a statement begins with no further job after this many links. */
 export const linksMax = Math.floor(bytesMax / linkBytes)
 
-/** The expiry of a successor's wait; see `deduping.ts`. No other job has it. */
+/** The expiry of a successor's wait; see `deduping.ts`. No job with `after` has it. */
 export const neverMs = Number.MAX_SAFE_INTEGER
 
 /**

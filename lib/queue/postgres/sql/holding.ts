@@ -1,7 +1,7 @@
 /** Jobs that a process takes, holds and settles. */
 import { slackMs } from '../../pace.js'
 import { priorityMax } from '../wire.js'
-import { bytesMax, comparedMax, helper, isIn, neverMs, rowsMax } from './define.js'
+import { bytesMax, clock, comparedMax, helper, isIn, leaseMs, rowsMax } from './define.js'
 import { recheckMsMin } from './waits.js'
 
 /** Pause before a rate limit is read again that another process has locked. */
@@ -129,10 +129,8 @@ begin
     taken := cardinality(places);
     return query with held as (
       update jobs set state = 'held', holder = taker, turn = turn + 1, is_parked = false where ctid = any(places)
-      returning rank, id, token, turn, attempt, is_doubtful, bytes, expires)
-    select json_build_array('job', want.at, token, id, turn, attempt, is_doubtful, gap is not null, bytes,
-      case when expires = ${neverMs} then (select predecessor from links where waiter = held.token
-        and (is_failed or (select state from jobs where token = predecessor) = 'failed')) end)
+      returning rank, id, token, turn, attempt, is_doubtful, bytes)
+    select json_build_array('job', want.at, token, id, turn, attempt, is_doubtful, gap is not null, bytes)
     from held order by rank, id;
     rows_left := rows_left - taken;
     if gap is not null and taken > 0 then
@@ -142,6 +140,20 @@ begin
       return next json_build_array('later', want.at, greatest(ceil(first_start + taken * gap - now_ms), 0));
     end if;
   end loop;
+end`,
+)
+
+/** Frees the successors of cancelled jobs whose handlers have ended. */
+const letGo = helper(
+  'let_go(tokens text[])',
+  'setof json',
+  `
+declare
+  ended text[];
+begin
+  with it as (update jobs set expires = null where token = any(tokens) and ${isIn('failed')} and holder is not null
+    returning token) select array_agg(token) into ended from it;
+  if ended is not null then return query select * from nudge#(ended); end if;
 end`,
 )
 
@@ -172,6 +184,7 @@ begin
   if cardinality(settled) < cardinality(finished) then
     return query select json_build_array('answer', token, 'dead') from jobs
     where token = any(finished) and id + 0 = (finishes->token->'id')::bigint and ${isIn('dead')};
+    return query select * from let_go#(finished);
   end if;
 
   if cardinality(finished) = jsonb_array_length(changes) then changes := '[]'; end if;
@@ -181,8 +194,10 @@ begin
   loop
     select state, service into job from jobs where token = given.token and id + 0 = given.id and turn = given.turn
       and holder = coalesce(given.holder, me) and ${isIn('held', 'ready')} for update;
-    continue when not found;
-    if given.kind = 'bury' then
+    if not found then
+      if given.kind in ('bury', 'requeue') then return query select * from let_go#(array[given.token]); end if;
+      continue;
+    elsif given.kind = 'bury' then
       update jobs set state = 'dead', outcome = given.outcome, holder = null where token = given.token;
       settled := array_append(settled, given.token);
     elsif given.kind = 'requeue' then
@@ -228,7 +243,11 @@ begin
   select json_build_array('ready', service) from freed group by service;
   return query select json_build_array('cancelled', token, id) from jobs
   where token = any(known) and ${isIn('failed')} and holder is not null;
+  if found then
+    update jobs set expires = ${clock} + ${leaseMs} where token = any(array(select token from jobs
+      where token = any(known) and ${isIn('failed')} and expires is not null for update skip locked));
+  end if;
 end`,
 )
 
-export const holdingFunctions = [findHead, take, change, reconcile]
+export const holdingFunctions = [findHead, take, letGo, change, reconcile]

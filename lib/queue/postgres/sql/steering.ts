@@ -8,6 +8,7 @@ import {
   helper,
   isIn,
   isPaged,
+  leaseMs,
   linkBytes,
   nextPage,
   rowsMax,
@@ -59,7 +60,8 @@ begin
   if not found or job.state in ('done', 'failed') or (job.state = 'dead') <> (args->'is_dead')::boolean then
     return;
   end if;
-  update jobs set state = 'failed', outcome = payload, bytes = null, due = now_ms + (args->'keep')::bigint
+  update jobs set state = 'failed', outcome = payload, bytes = null, due = now_ms + (args->'keep')::bigint,
+    expires = case when job.state = 'held' then now_ms + ${leaseMs} end
   where token = job.token;
   return next json_build_array('aborted', job.bytes, job.holder is not null, args->'at');
   return next json_build_array('settled', job.token);

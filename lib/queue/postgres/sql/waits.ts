@@ -2,7 +2,7 @@
  * Jobs that wait for a time or for other jobs. A success removes the links to its job, and a failure marks them. So the
  * first remaining link shows that a job still waits. Processes of release 1.2.0 leave links of successes behind.
  */
-import { helper, isIn, linksMax, neverMs, rowsMax } from './define.js'
+import { helper, isIn, leaseMs, linksMax, neverMs, rowsMax } from './define.js'
 
 /** Nudges end a wait. Two transactions can miss each other, so waiters are checked again, ever more rarely. */
 export const recheckMsMin = 200
@@ -59,11 +59,21 @@ const promote = helper(
 declare
   job record;
   examined record;
+  held_until bigint;
   freed text[] := '{}';
   postponed text[] := '{}';
   room integer := ${linksMax};
 begin
   for job in select token, since, expires from jobs where token = any(tokens) loop
+    if job.expires = ${neverMs} then
+      -- a cancellation by release 1.2.0 leaves an expiry that is no lease
+      held_until := (select (select expires from jobs where token = predecessor and ${isIn('failed')}
+        and expires - now_ms between 1 and ${2 * leaseMs}) from links where waiter = job.token);
+      if held_until is not null then
+        update jobs set state = 'blocked', due = held_until where token = job.token;
+        continue;
+      end if;
+    end if;
     if job.since is not null and (job.expires > now_ms) is not false then
       if room <= 0 then
         postponed := array_append(postponed, job.token::text);
@@ -112,8 +122,11 @@ begin
   if cardinality(doomed) > 0 then
     -- the worker that takes such a job makes it a dead letter
     return query with promoted as (
-      update jobs set state = 'ready' where token = any(doomed) and ${isIn('blocked')} returning service)
+      update jobs set state = 'ready' where token = any(doomed) and ${isIn('blocked')}
+        and expires is distinct from ${neverMs} returning service)
     select json_build_array('ready', service) from promoted group by service;
+    -- successors are left, which may have to wait for a cancelled handler
+    relieved := relieved || doomed;
   end if;
   if cardinality(relieved) > 0 then
     return query select * from promote#(
