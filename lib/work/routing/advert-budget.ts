@@ -15,8 +15,8 @@ export interface News {
   readonly former: number
   /** Time since that advert. */
   readonly ageMs: number
-  /** If its status has changed: how long it had stayed the same. It has no scale, so a rare change counts as large. */
-  readonly steadyMs: number
+  /** The largest change of its status since then; see `server/surprise.ts`. */
+  readonly surprise: number
 }
 
 /**
@@ -45,10 +45,10 @@ export class AdvertBudget {
   }
 
   /** Whether a worker may advertise its news. */
-  allows({ inflight, former, ageMs, steadyMs }: News, now: number): boolean {
+  allows({ inflight, former, ageMs, surprise }: News, now: number): boolean {
     // Chance alone moves a load by about its square root.
     const change = (inflight - former) ** 2 / (1 + Math.min(inflight, former))
-    return ageMs / 1_000 + Math.min(changeWorthMax, 4 * (change + steadyMs / 1_000)) >= this.#debt(now)
+    return ageMs / 1_000 + Math.min(changeWorthMax, 4 * change + surprise ** 2 / 2) >= this.#debt(now)
   }
 
   /** Whether the next call may probe its candidates: adverts are held back, and few calls have done so. */

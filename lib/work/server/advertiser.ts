@@ -5,10 +5,11 @@ import type { Roster } from '../routing/roster.js'
 import { messageHeadBytes, MessageKind, newMessage } from '../wire/frame.js'
 import type { PeerSessions } from '../wire/session.js'
 import type { Server } from './server.js'
+import { Surprise } from './surprise.js'
 import type { Service } from './service.js'
 import type { ServiceStats } from '../stats.js'
 import { createDebug } from '../../common/debug.js'
-import { encodeLoad, encodeOffer, loadAdvertName, noStats, offerPrefix } from '../routing/adverts.js'
+import { encodeLoad, encodeOffer, loadAdvertName, noStats, offerPrefix, readAdvert } from '../routing/adverts.js'
 import { type AdvertisedEntities, entitiesToAdvert, type EntityStats } from '../routing/entity-stats.js'
 import { loadAverage } from '../routing/load.js'
 
@@ -38,9 +39,7 @@ export class Advertiser {
   #advertisedAt = -Infinity
   /** The status that only some callers have got since the last advert. */
   #toldStatus: Uint8Array | undefined
-  /** When the status last changed, and the longest time before a change that is not advertised yet. */
-  #statusSince = 0
-  #steadyMs = 0
+  readonly #surprise = new Surprise()
   /** Whether the last advert had statistics, so that the end of the work is advertised too. */
   #wasBusy = false
   #statsSince = 0
@@ -145,21 +144,17 @@ export class Advertiser {
     const areStatsDue = (isBusy && !this.#wasBusy) || (hasNewStats && now - this.#advertisedAt >= statsMs)
     if (!isBusy) this.#statsSince = now
     const statusBytes = encodeLoad(0, 0, status)
+    // A load average moves slowly. The user's status is copied, as its function may return one object each time.
+    if (this.#status !== undefined) this.#surprise.see(readAdvert(statusBytes)?.[2])
+    const surprise = this.#surprise.largest
     if (!areStatsDue && this.#toldStatus === undefined && !this.#hasChanged(inflight, status, statusBytes)) return
     const { budget } = this.#roster
     const last = this.#advertised
-    if (last !== undefined) {
-      const isNewStatus = Buffer.compare(statusBytes, this.#toldStatus ?? last.statusBytes) !== 0
-      if (isNewStatus) {
-        this.#steadyMs = Math.max(this.#steadyMs, now - this.#statusSince)
-        this.#statusSince = now
-      }
-      // a load average drifts, and each of its steps is small
-      const steadyMs = this.#status === undefined ? 0 : this.#steadyMs
-      if (!budget.allows({ inflight, former: last.inflight, ageMs: now - this.#advertisedAt, steadyMs }, now)) {
-        return isNewStatus ? this.#tell(status, statusBytes) : undefined
-      }
-    } else this.#statusSince = now
+    const news = last && { inflight, former: last.inflight, ageMs: now - this.#advertisedAt, surprise }
+    if (last !== undefined && news !== undefined && !budget.allows(news, now)) {
+      if (Buffer.compare(statusBytes, this.#toldStatus ?? last.statusBytes) !== 0) this.#tell(status, statusBytes)
+      return
+    }
     const stats = isBusy ? this.#takeStats(busy, now) : noStats
     const { stamp } = this.#server.replies.load()
     const advertise = (some: ReadonlyMap<string, ServiceStats>, counts: AdvertisedEntities): boolean =>
@@ -171,7 +166,7 @@ export class Advertiser {
     this.#advertised = { inflight, status, statusBytes }
     this.#advertisedAt = now
     this.#toldStatus = undefined
-    this.#steadyMs = 0
+    this.#surprise.largest = 0
     this.#wasBusy = isBusy
     const own = this.#roster.load(this.#port.name)
     own.stats = stats

@@ -9,7 +9,7 @@ function advertsOf(workers: number, foreignPerSecond = 0): number[] {
     for (let i = 0; i < foreignPerSecond; i++) budget.count(second * 1_000)
     for (const [i, worker] of all.entries()) {
       const now = (second + i / workers) * 1_000
-      if (!budget.allows({ inflight: 2, former: 1, ageMs: now - worker.at, steadyMs: 0 }, now)) continue
+      if (!budget.allows({ inflight: 2, former: 1, ageMs: now - worker.at, surprise: 0 }, now)) continue
       budget.count(now)
       worker.at = now
       if (second > 120) worker.count++
@@ -38,10 +38,10 @@ t.test('a large change goes first, and calls probe only while adverts are held b
   const budget = new AdvertBudget(() => 100)
   t.notOk(budget.wantsProbe(0))
   for (let i = 0; i < 40; i++) budget.count(0)
-  const allows = (inflight: number, steadyMs: number) =>
-    budget.allows({ inflight, former: 0, ageMs: 1_000, steadyMs }, 0)
+  const allows = (inflight: number, surprise: number) =>
+    budget.allows({ inflight, former: 0, ageMs: 1_000, surprise }, 0)
   t.strictSame([allows(1, 0), allows(4, 0)], [false, true])
-  t.strictSame([allows(0, 1_000), allows(0, 10_000)], [false, true], 'so does a status that rarely changes')
+  t.strictSame([allows(0, 1), allows(0, 10)], [false, true], 'so does an unusual step of the status')
   let probes = 0
   for (; budget.wantsProbe(0); probes++) budget.countProbe(0)
   t.equal(probes, 4)

@@ -1,0 +1,39 @@
+/** Weight of the latest step in the usual one. */
+const weight = 0.2
+
+/**
+ * Measures how much a worker's status has changed. A status has no scale, so each step counts as a multiple of the
+ * usual one: any change of a constant status is large, and the noise of a restless one is small.
+ */
+export class Surprise {
+  /** The largest step since the last advert, in usual steps. */
+  largest = 0
+  #last: unknown
+  #usualStep: number | undefined
+
+  /** Call it at regular times, with a status that no one changes later. */
+  see(status: unknown): void {
+    const step = this.#usualStep === undefined ? 0 : distance(status, this.#last)
+    const usual = this.#usualStep ?? 0
+    if (step > 0) this.largest = Math.max(this.largest, step / usual)
+    this.#usualStep = usual + weight * (step - usual)
+    this.#last = status
+  }
+}
+
+/** Numbers differ by a share of their size, lists and objects by their parts, and all else by 0 or 1. */
+function distance(a: unknown, b: unknown): number {
+  if (Object.is(a, b)) return 0
+  if (typeof a === 'number' && typeof b === 'number') {
+    return a === b ? 0 : Math.abs(a - b) / Math.max(Math.abs(a), Math.abs(b)) || 1
+  }
+  if (typeof a !== 'object' || typeof b !== 'object' || a === null || b === null) return 1
+  const [parts, others] = [partsOf(a), partsOf(b)]
+  const extra = Math.abs(parts.length - others.length)
+  return parts.slice(0, others.length).reduce<number>((sum, part, i) => sum + distance(part, others[i]), extra)
+}
+
+function partsOf(value: object): unknown[] {
+  if (value instanceof Date) return [value.getTime()]
+  return value instanceof Map || value instanceof Set ? [...value] : Object.values(value)
+}
