@@ -1,3 +1,5 @@
+import { types } from 'node:util'
+
 /** Weight of the latest step in the usual one. */
 const weight = 0.2
 
@@ -34,6 +36,6 @@ function distance(a: unknown, b: unknown): number {
 }
 
 function partsOf(value: object): unknown[] {
-  if (value instanceof Date) return [value.getTime()]
+  if (types.isDate(value)) return [value.getTime()]
   return value instanceof Map || value instanceof Set ? [...value] : Object.values(value)
 }
