@@ -2,8 +2,9 @@ import { afterLong } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { JobCall } from '../../work/jobs/job-call.js'
-import type { Dispatcher, Withdraw } from '../../work/index.js'
+import type { Dispatcher, Handler, Withdraw } from '../../work/index.js'
 import { durableLaterTag, startingTag } from '../../work/routing/adverts.js'
+import { paced } from '../../work/server/pacer.js'
 import { type AppCode, type Catalog, VersionMissing } from '../bundle/catalog.js'
 import { mayHold } from './addresses.js'
 import { Recovery } from './recovery.js'
@@ -341,21 +342,20 @@ export class Slot {
     this.#isStarting = !takesTasks
     const { concurrency, queue } = spec.config
     const { work } = this.#owner
-    this.#withdraw ??= work.serve(
-      serviceOf(this.app),
-      (input: unknown, call) => {
-        const { streams, signal, deadline } = call
-        const options = { streams, signal, deadline, emit: (value: unknown) => call.emit(value) }
-        return this.#perform(input, options, call instanceof JobCall ? call.delivery.token : undefined)
-      },
-      {
-        concurrency,
-        queue,
-        // on a peer with a queue the app also does its jobs
-        durable: work.hasQueue && takesTasks,
-        tags: takesTasks ? [] : [startingTag, ...(work.hasQueue ? [durableLaterTag] : [])],
-      },
-    )
+    const handler: Handler = (input: unknown, call) => {
+      const { streams, signal, deadline } = call
+      const options = { streams, signal, deadline, emit: (value: unknown) => call.emit(value) }
+      return this.#perform(input, options, call instanceof JobCall ? call.delivery.token : undefined)
+    }
+    // with one task at a time, the process has no backlog
+    const served = concurrency === 1 ? handler : paced(handler, async () => this.#runner?.whenFree())
+    this.#withdraw ??= work.serve(serviceOf(this.app), served, {
+      concurrency,
+      queue,
+      // on a peer with a queue the app also does its jobs
+      durable: work.hasQueue && takesTasks,
+      tags: takesTasks ? [] : [startingTag, ...(work.hasQueue ? [durableLaterTag] : [])],
+    })
   }
 
   /** A task that still waited for a replaced runner goes to its successor. */

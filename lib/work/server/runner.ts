@@ -45,7 +45,7 @@ export class HandlerRunner {
   constructor(parts: RunnerParts) {
     this.#parts = parts
     // The socket, the batch or the call that frees a slot belongs to another request.
-    this.#starts = new StartQueue(parts.port, (call, now) => outsideRequest(() => this.#run(call, now)))
+    this.#starts = new StartQueue(parts.port, (call, now) => outsideRequest(() => this.#runOrHold(call, now)))
   }
 
   /** Runs a call that has a slot, after those that got theirs before it. */
@@ -90,6 +90,12 @@ export class HandlerRunner {
     const next = slots.release(tookMs)
     if (next instanceof JobTurn) next.begin()
     else if (next !== undefined) this.start(next)
+  }
+
+  #runOrHold(call: IncomingCall, now: number): void {
+    const { pacer, shedder } = call.service
+    if (pacer === undefined || (shedder === undefined && !pacer.isHolding)) this.#run(call, now)
+    else pacer.add(() => this.#run(call, this.#parts.port.clock.now()))
   }
 
   #run(call: IncomingCall, now: number): void {

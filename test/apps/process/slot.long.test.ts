@@ -1,12 +1,15 @@
-/** When a new version ends the old one. */
+/** When a new version ends the old one, and where the tasks of a blocked app wait. */
 import { once } from 'node:events'
+import { existsSync } from 'node:fs'
 import { rm, symlink } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import t from 'tap'
 import { handOverMs } from '../../../lib/apps/rollout/rollout.js'
+import { Dispatcher } from '../../../lib/work/index.js'
+import { until } from '../../fixtures/until.js'
 import { clock } from '../fixtures/clock.js'
-import { writeFiles } from '../fixtures/hosts.js'
+import { hosted, settled, writeFiles } from '../fixtures/hosts.js'
 import { echo, order, running, slotFor } from '../fixtures/slots.js'
 
 t.jobs = 3
@@ -120,4 +123,32 @@ t.test('a process is replaced when a link to its modules has moved', async (t) =
     await stands(running(want))
     t.match(await ask(), { tag })
   }
+})
+
+const blocker = `const { existsSync, writeFileSync } = require('fs')
+const ran = []
+module.exports = (task, { signal }) => {
+  ran.push(task)
+  if (task === 'hang') return new Promise(() => (signal.onabort = () => writeFileSync('aborted', '')))
+  if (task === 'block') writeFileSync('blocked', '')
+  while (!existsSync('free')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10)
+  return ran
+}`
+
+t.test('after an expiry, tasks for a blocked app wait in the peer, and expired ones never run', async (t) => {
+  const a = await hosted(t)
+  const folder = join(a.folder, 'apps/zoo')
+  await writeFiles(folder, { 'w.cjs': blocker })
+  await settled([a], 'zoo/w', a.host.run('zoo/w'), ({ state }) => state === 'running')
+  const work = new Dispatcher(a.peer)
+  const call = (task: string, timeout = 0) => work.request('apps/zoo/w', task, { timeout })
+  await t.rejects(call('hang', 1_000), { code: 'ERR_TIMEOUT' })
+  await until(() => existsSync(join(folder, 'aborted')))
+  const blocked = call('block')
+  await t.rejects(call('hasty', 200), { code: 'ERR_TIMEOUT' })
+  const patient = call('patient')
+  await until(() => existsSync(join(folder, 'blocked')) && work.stats.inflight === 2)
+  await writeFiles(folder, { free: '' })
+  await blocked
+  t.strictSame(await patient, ['hang', 'block', 'patient'])
 })
