@@ -94,8 +94,12 @@ export class HandlerRunner {
 
   #runOrHold(call: IncomingCall, now: number): void {
     const { pacer, shedder } = call.service
-    if (pacer === undefined || (shedder === undefined && !pacer.isHolding)) this.#run(call, now)
-    else pacer.add(() => this.#run(call, this.#parts.port.clock.now()))
+    if (pacer === undefined || (shedder === undefined && !pacer.isHolding)) return this.#run(call, now)
+    const { clock } = this.#parts.port
+    pacer.add(() => {
+      this.#run(call, clock.now())
+      return call.hasBegun ? call.dueAt - call.arrivedAt : undefined
+    }, clock)
   }
 
   #run(call: IncomingCall, now: number): void {

@@ -56,8 +56,20 @@ for (const [probeMs, usualMs] of [
   })
 }
 
+t.test(
+  'a process with four times its load keeps finishing calls, so retries cannot keep an overload going',
+  async (t) => {
+    const { crew, load } = await blocking(1)
+    await load(150, 100, 200)
+    const calls = await load(100, 100, 200)
+    await crew.sim.run(2_000)
+    const done = calls.filter(({ isSettled, error }) => isSettled && !error).length
+    t.ok(done >= 45, `${done} of a possible 50`)
+  },
+)
+
 t.test('a burst after an expired call begins whole, and in order', async (t) => {
-  const { crew, load, ran } = await blocking(100)
+  const { crew, load, ran } = await blocking(20)
   crew.watch(crew.work(0).request('work', [-1, 200], { timeout: 100 }))
   await crew.sim.run(500)
   const burst = await load(100, 0, 5)
