@@ -43,7 +43,7 @@ export class Pacer {
     return this.#held !== undefined
   }
 
-  /** The first call begins at once. If it waited too, all calls could be shed, and no success would end the shedding. */
+  /** The first call begins at once. Otherwise all calls could be shed, and no success would end the shedding. */
   add(begin: Begin, clock: Clock): void {
     if (this.#held === undefined) void this.#release((this.#held = new Set([begin])), clock)
     else this.#held.add(begin)
