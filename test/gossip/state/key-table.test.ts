@@ -43,7 +43,10 @@ class Model {
   }
 
   check(after: number, now: number): void {
-    const all = this.table.keys(-Infinity, '').map((key) => this.table.get(key) as Entry)
+    const all = [...this.map.keys()].map((key) => this.table.get(key) as Entry)
+    const listed = all.map(({ kind, key, deadline }) => (kind === Kind.set && deadline > now ? key : undefined))
+    assert.deepEqual([...this.table.walkKeys(now)], listed)
+    assert.deepEqual(this.table.keys(now, ''), listed.filter(Boolean))
     assert.deepEqual(all.map(fieldsOf), [...this.map.values()])
     assert.ok(all.every(({ deadline }) => deadline > now - 16))
     const log = [...this.map.values()].sort((a, b) => a.version - b.version)
