@@ -48,7 +48,7 @@ export class Listener<Event> implements EntityEvents<Event> {
       if (stream !== undefined) ready.resolve()
       else ready.reject(this.#error ?? new CallError('ERR_STOPPED', 'the listener has ended before it was connected'))
     })
-    // most programs never look at it
+    // most programs never await `ready`, so its rejection must not count as unhandled
     ready.promise.catch(() => undefined)
     this.ready = ready.promise
     this.#events = this.#read(first)

@@ -17,21 +17,21 @@ export function laneOf(key: string, isNested: boolean): number {
   return shardOf(key) + (isNested ? shardCount : 0)
 }
 
-/** The owner of a shard, as it has said itself. */
+/** The owner of a shard, as confirmed by that owner. */
 export interface Route {
   readonly peer: string
   readonly token: number
 }
 
 /** A call or a listener that needs an owner. */
-export interface Traveller {
-  /** Those that wait go on in this order. */
+export interface RouteRequest {
+  /** Waiting calls resume in this order, so that none overtakes an earlier one. */
   readonly serial: number
   readonly dueAt: number
   readonly signal: AbortSignal | undefined
-  /** The handler that it ends with. */
+  /** The handler whose abort ends the wait. */
   readonly parent?: HandlerContext | undefined
-  /** Pause before a search that begins for it. */
+  /** Pause before the search, unless one is under way. */
   readonly delayMs: number
 }
 
@@ -81,7 +81,7 @@ export class Routes {
   }
 
   /** @throws CallError by rejection `ERR_TIMEOUT`, `ERR_ABORTED`, `ERR_STOPPED` */
-  find(lane: number, { serial, dueAt, signal, delayMs, parent }: Traveller): Promise<Route> {
+  find(lane: number, { serial, dueAt, signal, delayMs, parent }: RouteRequest): Promise<Route> {
     return new Promise((resolve, reject) => {
       const isFirst = !this.#waiters.has(lane)
       const waiters = this.#waiters.get(lane) ?? new Set()
@@ -117,7 +117,7 @@ export class Routes {
     })
   }
 
-  /** Fails all that wait with `ERR_STOPPED`. */
+  /** Fails all waiting calls and listeners with `ERR_STOPPED`. */
   stop(why: string): void {
     for (const waiters of this.#waiters.values()) for (const waiter of waiters) waiter.fail('ERR_STOPPED', why)
     for (const end of this.#pauses) end()
@@ -145,7 +145,7 @@ export class Routes {
       if (typeof answer === 'object') {
         while (waiters.size > 0) {
           for (const waiter of [...waiters].sort((a, b) => a.serial - b.serial)) waiter.found(answer)
-          // they go on in a microtask, and a new call must not find the route before that
+          // the waiters resume in a microtask, and a new call must not find the route before that
           await Promise.resolve()
         }
         this.#routes[lane] = answer

@@ -26,6 +26,7 @@ import { Pacer } from './pacer.js'
 import { graceMsDefault, type HostParts } from './parts.js'
 import { answer } from './requests.js'
 import { Shard } from './shard.js'
+import { isChanged } from './snapshots.js'
 import { reportAborted } from '../../peer/health/aborted.js'
 import { eventLastsMs } from '../../peer/health/problems.js'
 import { finished } from '../../peer/stop-registry.js'
@@ -34,9 +35,9 @@ import { finished } from '../../peer/stop-registry.js'
 const handOverMs = 10_000
 /** The part of that time for the `close` hooks of entities whose methods were given up. */
 const lateHooksMs = 1_000
-/** How long it then waits for the last replies, and for the removal of the lease. */
+/** How long a stop then waits for the last replies, and for the removal of the lease. */
 const partingMs = 1_000
-/** Without a queue it still answers for this time, as others may not know yet the peers that have got its shards. */
+/** A stopping host without a queue answers for this long, as other peers may not know its successors yet. */
 const lingerMs = 100
 
 export interface HostSetup {
@@ -63,7 +64,7 @@ export class EntityHost {
   readonly #clock: HostClock
   readonly #parts: HostParts
   readonly #store: Store
-  /** Also those that close. */
+  /** The shards that this host owns, including those that are closing. */
   readonly #shards = new Map<number, Shard>()
   readonly #claims = new Map<number, Promise<string | undefined>>()
   readonly #releases = new Set<Promise<void>>()
@@ -102,6 +103,7 @@ export class EntityHost {
       stacks,
       counts,
       heldBytes: new KeyLimit(maxHeldBytes),
+      samples: new Map(),
       idlers,
       pacer,
       pause: () => board.server.runner.pause(),
@@ -125,7 +127,10 @@ export class EntityHost {
     this.#keeper = new Keeper({ clock, store, locate, isProposed: (index) => this.#isProposed(index) })
     const parts = { store, shards: this.#shards, locate }
     this.#calls = this.#offer(servicesOf(type).calls, (request: Request, call) => answer(parts, request, call))
-    every(clock, eventLastsMs / 2, () => this.#reportOtherQueue())
+    every(clock, eventLastsMs / 2, () => {
+      this.#reportOtherQueue()
+      this.#reportLateChange()
+    })
     board.rosterListeners.add(this.#rosterChanged)
     store.start()
   }
@@ -226,6 +231,7 @@ export class EntityHost {
   }
 
   #end(): void {
+    this.#reportLateChange()
     this.#retired.delete(this)
     this.#board.rosterListeners.delete(this.#rosterChanged)
     this.#remove(this.#calls)
@@ -367,11 +373,21 @@ export class EntityHost {
     this.#reportOtherQueue()
   }
 
-  /** Adopts the age of its queue, or stands by. It never takes over by itself, because it has other states. */
+  /** Advertises since when its queue is in use. A host with another queue stands by for good, as its states differ. */
   #rank(advert: HostAdvert): void {
     const { placement } = this.#setup
     const since = placement.counts(advert) ? Math.min(advert.since, placement.since) : standingBy
     if (since !== advert.since) this.#advertise({ ...advert, since })
+  }
+
+  /** Only a warning: a program may keep a copy on purpose, and assign it to `state` later. */
+  #reportLateChange(): void {
+    const { samples, definition } = this.#parts
+    if (![...samples.values()].some(isChanged)) return
+    samples.clear()
+    const cause = `a copy of a state of ${definition.name} was changed after its method or hook had ended`
+    const remedy = 'such a change is not stored: read entity.state in each method, and keep no reference into it'
+    this.#board.port.reporter.report({ code: 'ERR_OPTION', subject: cause, cause, remedy })
   }
 
   #reportOtherQueue(): void {

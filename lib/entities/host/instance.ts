@@ -49,14 +49,14 @@ export class Instance implements Idler {
 
   /** The turn whose code runs or awaits. */
   get running(): Turn | undefined {
-    return this.#state?.running
+    return this.#state?.draft?.turn
   }
 
   get isKept(): boolean {
     return this.#state?.isKept === true
   }
 
-  /** Whether a call has it, or a change is being stored. */
+  /** Whether a call holds the entity, or a change is being stored. */
   get isBusy(): boolean {
     return this.#holder?.isCall === true || this.#state?.written !== undefined
   }
@@ -229,7 +229,7 @@ export class Instance implements Idler {
 
   /** Removes the state after the `close` hook, which could store it again. Opens nothing: the state may be bad. */
   async #delete(turn: Turn): Promise<Outcome> {
-    const { ownership, listeners } = this.#home
+    const { ownership } = this.#home
     if (turn.isAborted || this.#mustClose) return moved
     const existed = this.#state?.exists === true
     await this.#shut()
@@ -243,11 +243,11 @@ export class Instance implements Idler {
       return failed('ERR_QUEUE', `${this.#label} may not be deleted: ${messageOf(error)}`)
     } finally {
       if (loaded.state.isKept) this.#home.needsKeeper = true
-      listeners.end(this.#key)
+      this.#home.endStreams(this.#key)
     }
   }
 
-  /** Tries as long as a caller waits. The keeper has one try, and comes again. */
+  /** Retries a failed read while a caller waits. A turn of the keeper fails at once, as the keeper retries it. */
   async #load(turn: Turn): Promise<Loaded | Reply> {
     const { ownership, host } = this.#home
     const beganAt = host.clock.now()
@@ -282,11 +282,11 @@ export class Instance implements Idler {
     }
     const hasHook = open !== undefined || storedVersion !== version
     const hook: Turn = new Turn(async (entity) => {
-      await state.migrate(hook)
+      await state.migrate()
       // an async migrate may have been given up
       if (hook.isFinished) return
       await open?.(entity)
-      if (state.running === hook) this.#isOpen = true
+      if (this.running === hook) this.#isOpen = true
     }, chain)
     const failure = hasHook ? await this.#runHook(hook, !isCall) : undefined
     if (failure === undefined) {
@@ -326,7 +326,7 @@ export class Instance implements Idler {
     if (this.#state !== undefined) await this.#shut()
     if (this.isKept && !home.isClosing) {
       home.needsKeeper = true
-      // one that cannot open is tried at the next regular look
+      // an entity that failed to open waits for the keeper's interval, so that it does not retry in a tight loop
       if (this.#usedAt !== undefined) home.host.keptClosed()
     }
     this.#state = this.#usedAt = undefined
@@ -353,10 +353,10 @@ export class Instance implements Idler {
     return stored === noResult ? undefined : stored
   }
 
-  /** @param reports whether no caller gets what it throws */
+  /** @param reports whether an error of the turn becomes an `error` event, because no caller gets it */
   #execute(turn: Turn, reports: boolean): Outcome | Promise<Outcome> {
     const state = this.#state as State
-    state.running = turn
+    state.begin(turn)
     let returned: unknown
     try {
       returned = runHandler(turn, () => (turn.act as Act)(state.entity, ...turn.args))
@@ -386,33 +386,28 @@ export class Instance implements Idler {
   }
 
   #returned(turn: Turn, result: unknown, reports: boolean): Outcome {
-    const state = this.#finish(turn)
-    try {
+    const state = this.#state as State
+    turn.finish()
+    if (turn.isAborted) {
+      state.discard()
       // the caller of an aborted turn is gone, unless the entity was lost
-      if (turn.isAborted) return state.lostReply()
-      state.checkStrayCopy(turn)
+      return state.lostReply()
+    }
+    try {
       const reply = resultReply(this.#home.host, result)
-      return state.apply(turn) ?? reply
+      return state.apply() ?? reply
     } catch (error) {
       return this.#threw(turn, error, reports)
-    } finally {
-      turn.clear()
     }
   }
 
   #threw(turn: Turn, thrown: unknown, reports: boolean): Outcome {
-    const state = this.#finish(turn)
-    turn.hasThrown = true
-    turn.clear()
-    if (reports) this.#home.host.report(thrown)
-    // an error shows the state as a result does
-    return state.isValid() ? errorReply(this.#home.host, thrown) : state.lostReply()
-  }
-
-  #finish(turn: Turn): State {
     const state = this.#state as State
-    state.running = undefined
-    turn.isFinished = true
-    return state
+    turn.finish()
+    turn.hasThrown = true
+    state.discard()
+    if (reports) this.#home.host.report(thrown)
+    // an error can contain the state, which is stale once the entity is lost
+    return state.isValid() ? errorReply(this.#home.host, thrown) : state.lostReply()
   }
 }

@@ -5,9 +5,9 @@ import { Turn } from '../turn.js'
 import { noResult } from './replies.js'
 import type { Shard } from './shard.js'
 
-/** Longest time between two looks. It also repeats openings that have failed. */
+/** Longest time between two reads of the kept shards. Each read also retries the openings that have failed. */
 const intervalMs = 5_000
-/** Lets changes that come together share one look. */
+/** Delay after a wake-up, so that a burst of them causes one read. */
 const gatherMs = 10
 /** Most steps that use the store at a time: enough to share requests, and few enough for calls to get in between. */
 const stepsMax = 128
@@ -62,7 +62,7 @@ export class Keeper {
     })
   }
 
-  /** Adds a tenth to the wait at most. */
+  /** Backs off: the pause is a tenth of the time since the last wake-up. */
   #retry(): void {
     this.#schedule(Math.min(Math.max(gatherMs, (this.#parts.clock.now() - this.#wokenAt) / 10), intervalMs))
   }
@@ -75,7 +75,7 @@ export class Keeper {
     else this.#retry()
   }
 
-  /** Resolves to whether this host owns all that it should. */
+  /** Resolves to whether this host owns each kept shard that is proposed for it. */
   async #claimAll(): Promise<boolean> {
     const { store, isProposed, locate } = this.#parts
     const claim = async (index: number): Promise<boolean> => {

@@ -4,8 +4,8 @@ import type { KeyLimit } from '../key-limit.js'
 import type { EntitiesSettings } from '../options.js'
 import type { Ownership } from '../store/store.js'
 import type { Idlers } from './idlers.js'
-import type { Listeners } from './listeners.js'
 import type { Pacer } from './pacer.js'
+import type { Snapshot } from './snapshots.js'
 
 /** How long a method may go on after its abort, and how long a move or a hook may take. */
 export const graceMsDefault = 30_000
@@ -22,6 +22,8 @@ export interface HostParts {
   readonly counts: { open: number; waiting: number; listeners: number }
   /** The arguments of the waiting calls. */
   readonly heldBytes: KeyLimit
+  /** The first copy of a state that each method, and a hook, has left behind. The host warns if one changes. */
+  readonly samples: Map<unknown, Snapshot>
   readonly idlers: Idlers
   readonly pacer: Pacer
   /** If methods have blocked the event loop: resolves when it has turned. */
@@ -38,10 +40,12 @@ export interface HostParts {
 export interface Home {
   readonly host: HostParts
   readonly ownership: Ownership
-  readonly listeners: Listeners
   /** Whether the shard is given up, so that each entity closes after its present call. */
   readonly isClosing: boolean
   /** Whether the keeper must compare the open entities with the stored list of the kept ones. */
   needsKeeper: boolean
+  publish(key: string, event: Uint8Array): void
+  /** Events of this key may be missing: its listeners connect again and call `onMissed`. */
+  endStreams(key: string): void
   closed(key: string): void
 }

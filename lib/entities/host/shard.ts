@@ -8,7 +8,6 @@ import type { Ownership, StoredState } from '../store/store.js'
 import type { Turn } from '../turn.js'
 import { moved, refused } from '../wire.js'
 import { Instance } from './instance.js'
-import { Listeners } from './listeners.js'
 import type { Home, HostParts } from './parts.js'
 import { type Outcome, resultReply } from './replies.js'
 
@@ -16,16 +15,16 @@ import { type Outcome, resultReply } from './replies.js'
 export class Shard implements Home {
   readonly host: HostParts
   readonly ownership: Ownership
-  readonly listeners: Listeners
   readonly instances = new Map<string, Instance>()
   needsKeeper = true
+  /** The streams of the listeners by key, with the functions that end them. */
+  readonly #streams = new Map<string, Map<Call, () => void>>()
   #closed: Deferred<void> | undefined
   readonly #cancelTimers: (() => void)[] = []
 
   constructor(host: HostParts, ownership: Ownership) {
     this.host = host
     this.ownership = ownership
-    this.listeners = new Listeners(host.counts)
   }
 
   get isClosing(): boolean {
@@ -51,7 +50,29 @@ export class Shard implements Home {
   /** Resolves when the stream ends. An earlier owner is fenced first, as its changes would reach no listener here. */
   async listen(key: string, call: Call): Promise<void> {
     const isFenced = this.isOpen() && (await this.ownership.fence(key).catch(() => false))
-    if (isFenced && this.isOpen() && !call.signal.aborted) await this.listeners.add(key, call)
+    if (!isFenced || !this.isOpen() || call.signal.aborted) return
+    const streams = this.#streams.get(key) ?? new Map<Call, () => void>()
+    this.#streams.set(key, streams)
+    this.host.counts.listeners++
+    await new Promise<void>((resolve) => {
+      const end = (): void => {
+        if (!streams.delete(call)) return
+        if (streams.size === 0) this.#streams.delete(key)
+        this.host.counts.listeners--
+        resolve()
+      }
+      streams.set(call, end)
+      call.signal.addEventListener('abort', end)
+      call.emit(true).catch(end)
+    })
+  }
+
+  publish(key: string, event: Uint8Array): void {
+    for (const [call, end] of this.#streams.get(key) ?? []) call.emit(event).catch(end)
+  }
+
+  endStreams(key: string): void {
+    for (const end of this.#streams.get(key)?.values() ?? []) end()
   }
 
   call(key: string, turn: Turn): Outcome | Promise<Outcome> {
@@ -105,9 +126,9 @@ export class Shard implements Home {
     return this.#closed.promise
   }
 
-  /** The ownership has ended. The peer's timers may have ended too, if `isAtOnce`. */
+  /** The ownership has ended. `isAtOnce` closes the entities without timers, which a stopped peer no longer runs. */
   lose(graceMs: number, isAtOnce = false): Promise<void> {
-    this.listeners.endAll()
+    for (const key of this.#streams.keys()) this.endStreams(key)
     if (!isAtOnce) this.#forEach((instance) => instance.lose())
     const closed = this.close(graceMs)
     if (isAtOnce) for (const instance of this.instances.values()) this.#abandon(instance)
@@ -117,7 +138,7 @@ export class Shard implements Home {
   /** The stored state of a key has changed from outside. */
   reload(key: string): void {
     this.needsKeeper = true
-    this.listeners.end(key)
+    this.endStreams(key)
     this.instances.get(key)?.lose()
   }
 
@@ -134,7 +155,7 @@ export class Shard implements Home {
 
   #finish(): void {
     for (const cancel of this.#cancelTimers.splice(0)) cancel()
-    this.listeners.endAll()
+    for (const key of this.#streams.keys()) this.endStreams(key)
     this.#closed?.resolve()
   }
 

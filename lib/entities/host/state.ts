@@ -7,17 +7,17 @@ import { checkFlag } from '../../common/options.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
 import { currentHandler } from '../../work/server/handler.js'
 import type { Loaded, StoredState } from '../store/store.js'
-import { StrayCopy } from '../stray-copy.js'
 import type { Turn } from '../turn.js'
 import type { CloseReason, Entity, EntityCall } from '../types.js'
 import { failed, labelOf, type Reply } from '../wire.js'
+import { Draft } from './draft.js'
 import type { Home } from './parts.js'
 import { copyOf, frozen, isPlain, isSame } from './plain.js'
 import { type Outcome, sizeOf } from './replies.js'
 
 const readsUntilDecoded = 3
 const eventBytesMax = 8 << 20
-/** Of the results and events that wait for one write. Then the next call waits too. */
+/** Most bytes of results and events that wait for one write. Beyond it, the next call waits for that write. */
 const commitBytesMax = 4 << 20
 /** What a call that waits for a write takes in memory, besides its result. */
 const callBytes = 1_024
@@ -25,7 +25,7 @@ const callBytes = 1_024
 const strayRemedy =
   'wrap a callback that the method awaits in AsyncResource.bind(); in a timer, call the entity with { detached: true }'
 
-/** One write of a state, with all that must not leave before it. */
+/** One write of a state, with the events and results that must wait for it. */
 interface Commit {
   readonly events: Uint8Array[]
   bytes: number
@@ -44,15 +44,15 @@ export class State {
   readonly key: string
   readonly home: Home
   readonly entity: Entity = new EntityView(this)
-  /** The turn whose code runs or awaits. */
-  running: Turn | undefined
+  /** Undefined while no method or hook runs. */
+  draft: Draft | undefined
   /** Whether it takes no further changes. */
   isLost = false
   /** Why the signal has aborted. */
   ending: CloseReason | undefined
   readonly #instance: { lose(): void }
   #controller: AbortController | undefined
-  /** After the last turn; undefined for the initial state. */
+  /** The state after the last turn, which may not be stored yet; undefined for the initial state. */
   #latest: StoredState | undefined
   #bytes: Uint8Array
   #stored: Loaded
@@ -127,27 +127,59 @@ export class State {
     return this.#encode(this.home.host.definition.state(this.key))
   }
 
-  /** Converts a state of an earlier version, as a change of a turn. */
-  async migrate(turn: Turn): Promise<void> {
+  /** Converts a state of an earlier version, as a change of the running turn. */
+  async migrate(): Promise<void> {
+    const draft = this.draft as Draft
     const { version, migrate } = this.home.host.definition
     const from = this.#latest?.version ?? version
     if (from === version) return
     const value = await migrate?.(decodeValue(this.#bytes), from)
     if (value === undefined) throw new TelepathineError('ERR_VALUE', 'migrate must return the state, got undefined')
-    turn.copy = { value }
+    draft.copy = { value }
   }
 
-  /** @throws TelepathineError `ERR_OPTION` if a callback has changed its copy, as that change would be lost */
-  checkStrayCopy({ strayCopy }: Turn): void {
-    if (strayCopy === undefined || (!strayCopy.isWritten && this.#isUnchanged(strayCopy.value))) return
-    const what = `a callback outside the async context of the running method has changed the state of ${this.label}`
-    throw new TelepathineError('ERR_OPTION', `${what}, so the call fails: ${strayRemedy}`)
+  /** Gives a turn its draft, which {@link State.apply} or {@link State.discard} ends. */
+  begin(turn: Turn): void {
+    this.draft = new Draft(turn, this.#bytes)
   }
 
-  /** Takes the changes and events of a turn, and begins to store them. Returns the failure if it refuses them. */
-  apply({ copy, initial, isKept = this.#latest?.isKept === true, events }: Turn): Reply | undefined {
+  /**
+   * Begins to store the draft. If its state is refused, discards it and returns the failure.
+   *
+   * @throws TelepathineError `ERR_OPTION` after a stray change, and the draft must be discarded then
+   */
+  apply(): Reply | undefined {
+    const draft = this.draft as Draft
+    if (draft.isSpoiled) {
+      const what = `code outside the async context of the running method has changed the state of ${this.label}`
+      throw new TelepathineError('ERR_OPTION', `${what}, or read it while it could not be encoded: ${strayRemedy}`)
+    }
+    const failure = this.#store(draft)
+    if (failure !== undefined) {
+      this.discard()
+      return failure
+    }
+    this.draft = undefined
+    if (draft.events !== undefined) for (const { bytes } of draft.events) this.publish(bytes)
+    const { samples } = this.home.host
+    const source = draft.turn.isCall ? draft.turn.act : 'hook'
+    if (typeof draft.copy?.value === 'object' && !samples.has(source)) {
+      samples.set(source, { value: draft.copy.value, bytes: this.#bytes })
+    }
+    return undefined
+  }
+
+  /** Drops the draft. Stray events may be a timer's, so they still leave, unless they could report a dropped change. */
+  discard(): void {
+    const draft = this.draft as Draft
+    this.draft = undefined
+    if (draft.strayEventBytes === 0 || !this.isValid()) return
+    if (!draft.isBlank) return this.home.endStreams(this.key)
+    for (const { bytes, isStray } of draft.events ?? []) if (isStray) this.publish(bytes)
+  }
+
+  #store({ copy, base, isDeleted, isKept = this.#latest?.isKept === true }: Draft): Reply | undefined {
     const { version } = this.home.host.definition
-    const base = initial ?? this.#bytes
     let bytes: Uint8Array
     try {
       const isKnown = copy === undefined || (base === this.#bytes && this.#isPlainly(copy.value))
@@ -159,7 +191,7 @@ export class State {
     }
     if (!this.isValid()) return this.lostReply()
     let state = this.#latest
-    if (bytes === initial && !isKept) state = undefined
+    if (isDeleted && bytes === base && !isKept) state = undefined
     else if (bytes !== this.#bytes || isKept !== (state?.isKept ?? false) || version !== (state?.version ?? version)) {
       state = { version, isKept, bytes }
     }
@@ -173,14 +205,13 @@ export class State {
       this.#latest = state
     }
     if (bytes !== this.#bytes) [this.#bytes, this.#plain, this.#reads] = [bytes, undefined, 0]
-    if (events !== undefined) for (const event of events) this.publish(event)
     return undefined
   }
 
   /** Sends an event once the present state is stored. */
   publish(event: Uint8Array): void {
     const commit = this.#next ?? this.#writing
-    if (commit === undefined) return this.home.listeners.publish(this.key, event)
+    if (commit === undefined) return this.home.publish(this.key, event)
     commit.events.push(event)
     commit.bytes += event.length
   }
@@ -218,7 +249,7 @@ export class State {
     this.#stored = stored
     if (commit === undefined) return
     this.#writing = this.#next = undefined
-    for (const event of commit.events) this.home.listeners.publish(this.key, event)
+    for (const event of commit.events) this.home.publish(this.key, event)
     commit.done.resolve(undefined)
     if (next !== undefined) this.#save(this.#latest, next)
   }
@@ -229,7 +260,7 @@ export class State {
     this.#next?.done.resolve(failure)
     this.#writing = this.#next = undefined
     this.home.needsKeeper = true
-    this.home.listeners.end(this.key)
+    this.home.endStreams(this.key)
     this.#instance.lose()
   }
 
@@ -239,17 +270,6 @@ export class State {
 
   #isPlainly(value: unknown): boolean {
     return this.#plain !== undefined && isSame(this.#plain, value)
-  }
-
-  /** Compares with a fresh copy, as decoding and encoding need not give the same bytes. */
-  #isUnchanged(value: unknown): boolean {
-    if (this.#isPlainly(value)) return true
-    const fresh = ownBytes(encodeValue(this.read(), Infinity))
-    try {
-      return this.#encode(value, fresh) === fresh
-    } catch {
-      return false
-    }
   }
 
   /** Returns `known` if that has the same bytes. A copy has memory of its own, as a pooled one would hold its pool. */
@@ -269,7 +289,7 @@ function newCommit(): Commit {
   return { events: [], bytes: 0, done: deferred() }
 }
 
-/** A state as methods and hooks see it. Code belongs to the running turn if it has that turn's async context. */
+/** The `entity` of methods and hooks. All turns share this object, because programs use it as the key of a WeakMap. */
 class EntityView implements Entity {
   readonly #state: State
 
@@ -282,18 +302,17 @@ class EntityView implements Entity {
   }
 
   get state(): unknown {
-    const { running } = this.#state
-    if (running === undefined) return frozen(this.#state.read(), () => this.#outside('change the state'))
-    if (running.initial !== undefined) running.copy ??= { value: decodeValue(running.initial) }
-    if (running === currentHandler()) return (running.copy ??= { value: this.#state.read() }).value
-    running.strayCopy ??= new StrayCopy(this.#state.read())
-    if (running.copy !== undefined) running.strayCopy.watch(running.copy.value)
-    return running.strayCopy.value
+    const { draft } = this.#state
+    if (draft !== undefined && draft.turn === currentHandler()) {
+      return (draft.copy ??= { value: draft.isDeleted ? decodeValue(draft.base) : this.#state.read() }).value
+    }
+    const refuse = (): never => this.#refuse('change the state')
+    return draft === undefined ? frozen(this.#state.read(), refuse) : draft.snapshot(refuse)
   }
 
   set state(value: unknown) {
-    const turn = this.#turn() ?? this.#outside('change the state')
-    turn.copy = { value }
+    const draft = this.#ownDraft() ?? this.#refuse('change the state')
+    draft.copy = { value }
   }
 
   get signal(): AbortSignal {
@@ -305,44 +324,55 @@ class EntityView implements Entity {
   }
 
   get call(): EntityCall | undefined {
-    return this.#turn()?.call
+    return this.#ownDraft()?.turn.call
   }
 
   emit(event: unknown): void {
-    // an event is sent as bytes, which take five more
-    const bytes = ownBytes(encodeValue(event, Math.min(eventBytesMax, this.#state.home.host.maxPayloadBytes - 5)))
-    const turn = this.#turn()
-    if (turn === undefined) {
+    const { draft, home, key } = this.#state
+    // an event is sent as a byte string, whose header takes five bytes
+    const bytes = ownBytes(encodeValue(event, Math.min(eventBytesMax, home.host.maxPayloadBytes - 5)))
+    if (draft === undefined) {
       if (this.#state.isValid()) this.#state.publish(bytes)
       return
     }
-    const total = turn.eventBytes + bytes.length
+    const isStray = draft.turn !== currentHandler()
+    const total = (isStray ? draft.strayEventBytes : draft.eventBytes) + bytes.length
     if (total > eventBytesMax) {
+      if (isStray) {
+        // listeners learn of the gap, and must get no earlier event after that
+        draft.events = draft.events?.filter((each) => !each.isStray)
+        draft.strayEventBytes = 0
+        return home.endStreams(key)
+      }
       const message = `the events of one call must have at most ${eventBytesMax} bytes, got ${total}`
       throw new TelepathineError('ERR_TOO_LARGE', message)
     }
-    turn.eventBytes = total
-    ;(turn.events ??= []).push(bytes)
+    if (isStray) draft.strayEventBytes = total
+    else draft.eventBytes = total
+    ;(draft.events ??= []).push({ bytes, isStray })
   }
 
   keepOpen(isKept = true): void {
-    const turn = this.#turn() ?? this.#outside('call keepOpen()')
-    turn.isKept = checkFlag('the argument of keepOpen()', isKept)
+    const draft = this.#ownDraft() ?? this.#refuse('call keepOpen()')
+    draft.isKept = checkFlag('the argument of keepOpen()', isKept)
   }
 
   delete(): void {
-    const turn = this.#turn() ?? this.#outside('call delete()')
-    turn.initial = this.#state.initial()
-    turn.copy = undefined
-    turn.isKept = false
+    const draft = this.#ownDraft() ?? this.#refuse('call delete()')
+    draft.base = this.#state.initial()
+    draft.isDeleted = true
+    draft.copy = undefined
+    draft.isKept = false
   }
 
-  #turn(): Turn | undefined {
-    const { running } = this.#state
-    return running === currentHandler() ? running : undefined
+  /** Undefined for stray code. */
+  #ownDraft(): Draft | undefined {
+    const { draft } = this.#state
+    return draft?.turn === currentHandler() ? draft : undefined
   }
 
-  #outside(what: string): never {
+  #refuse(what: string): never {
+    if (this.#state.draft !== undefined) this.#state.draft.isExposed = true
     const rule = `only a running method or hook may ${what} of ${this.#state.label}`
     throw new TelepathineError('ERR_OPTION', `${rule}: ${strayRemedy}`)
   }

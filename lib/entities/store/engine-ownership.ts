@@ -37,7 +37,7 @@ export class EngineOwnership implements Ownership {
   readonly #parts: EngineParts
   readonly #lease: Lease
   readonly #shard: number
-  /** Of the value that names the owner. */
+  /** The revision of the value that names the owner. */
   readonly #revision: number
   #isEnded = false
   /** Keys whose last write may still arrive. Bounded by the states of the shard. */

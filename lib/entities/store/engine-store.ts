@@ -16,7 +16,7 @@ import type { Store, StoreEvents } from './store.js'
 import { timelyValues } from './timely-values.js'
 import { TransferLimit } from './transfer-limit.js'
 
-/** Of states that the engine has yet to write. It writes in order, so the renewal of a lease waits behind them. */
+/** Most bytes of unwritten states. The engine writes in order, so more would delay the renewal of the lease. */
 const writingBytesMax = 2 << 20
 
 export interface EngineStoreParts {
@@ -37,7 +37,7 @@ export class EngineStore implements Store {
   readonly #others: OtherLeases
   readonly #ended = new AbortController()
   #lease: Lease | undefined
-  /** As the hosts advertise them. */
+  /** The queue's identity and place, as the hosts advertise them. */
   #identity = ''
   #place = ''
   #isSweeping = false
@@ -138,7 +138,7 @@ export class EngineStore implements Store {
     }
   }
 
-  /** Holds one lease after the other. */
+  /** Holds a lease, and acquires a new one whenever it ends. */
   async #holdLeases(): Promise<void> {
     const { clock, values, groups, events, failed } = this.#parts
     const { signal } = this.#ended

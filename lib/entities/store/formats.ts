@@ -33,7 +33,7 @@ export interface LeaseValue {
   readonly place: string
   /** Where the holder listens; see `lib/peer/site.ts`. Empty in release 1.2.0. */
   readonly site: string
-  /** Of the holder's peer. */
+  /** The incarnation of the holder's peer. */
   readonly incarnation: number
 }
 
@@ -44,7 +44,7 @@ export interface OwnerValue {
 }
 
 export interface StateValue {
-  /** That of the owner who wrote it. */
+  /** The token of the owner that wrote the state. */
   readonly token: number
   /** Undefined in a placeholder, which precedes the first state. */
   readonly state: StoredState | undefined

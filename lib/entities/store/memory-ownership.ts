@@ -68,7 +68,7 @@ export class MemoryOwnership implements Ownership {
     return [...this.states].filter(([, { isKept }]) => isKept).map(([key]) => key)
   }
 
-  /** The states are the list. */
+  /** Memory has no separate list of kept keys, so there is nothing to remove. */
   async unlist(): Promise<void> {}
 }
 

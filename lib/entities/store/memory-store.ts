@@ -49,7 +49,7 @@ export class MemoryStore implements Store {
   readonly #parts: MemoryStoreParts
   readonly #service: string
   readonly #use: MemoryUse
-  /** Also those that are being sent. */
+  /** The shards of this host, including those that are being sent. */
   readonly #shards = new Map<number, MemoryOwnership>()
   readonly #arrivals = new Map<number, Arrival>()
   readonly #limit = new TransferLimit(sendingBytesMax)
@@ -70,7 +70,7 @@ export class MemoryStore implements Store {
 
   async claim(shard: number): Promise<string | undefined> {
     const { port, roster } = this.#parts.board
-    // it would take itself for the only host
+    // a peer that has not joined would take itself for the only host
     if (!port.hasJoined || this.#parts.clock.now() < this.#settledAt) return undefined
     const view = this.#view()
     const others = roster.endpoints(this.#service).filter(({ peer }) => peer !== port.name)

@@ -123,7 +123,7 @@ export class OtherLeases {
     board.port.reporter.report({ code: 'ERR_ADDRESS', subject: cause, cause, remedy })
   }
 
-  /** Dials the holder if that may show it. */
+  /** Whether the holder's port is known to be closed. Dials the holder if a refusal would prove that. */
   #isProcessGone(sighting: Sighting, now: number): boolean {
     const { board, own } = this.#parts
     const { peer, host, waitsForLease, site, incarnation } = sighting.lease

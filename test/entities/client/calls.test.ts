@@ -1,3 +1,4 @@
+import { getEventListeners } from 'node:events'
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
 import { Cluster, counter, keysOf } from '../fixtures/cluster.js'
@@ -54,4 +55,15 @@ t.test('a key may use all of maxPending, and leaves room for other keys', async 
   })
   t.equal((await cluster.until(Promise.all(keysOf(10).map(() => entities.get('other').add())))).at(-1), 10)
   await cluster.until(full)
+})
+
+t.test('calls that share a signal add one listener to it', async (t) => {
+  const cluster = await Cluster.of(counter)
+  const { signal } = new AbortController()
+  const calls = Promise.all(keysOf(30).map((key) => cluster.at(0).get(key, { signal }).add(500)))
+  t.equal(getEventListeners(signal, 'abort').length, 1, 'while they look for owners')
+  await cluster.sim.run(250)
+  t.equal(getEventListeners(signal, 'abort').length, 1, 'while they run')
+  await cluster.until(calls)
+  t.equal(getEventListeners(signal, 'abort').length, 0)
 })
