@@ -143,6 +143,7 @@ export class Lifecycle {
   async #stop(grace: number): Promise<void> {
     const board = this.#board
     const { limit } = this.#caller
+    const graceEndsAt = board.port.clock.now() + grace
     const leaders = this.#resign()
     const ledLast = leaders.length === 0 ? undefined : settledWithin(board.port.clock, grace, leaders)
     const released = this.#queue.release(grace)
@@ -153,7 +154,7 @@ export class Lifecycle {
     const layers = board.port.stops.on(this)
     if (layers.length > 0) await Promise.all(layers.map((layer) => layer.stopBefore(grace)))
     const { clock, isRunning } = board.port
-    if (services.length > 0 && isRunning) await awaited(clock, board.callersRedirected())
+    if (services.length > 0 && isRunning) await awaited(clock, board.callersRedirected(graceEndsAt - clock.now()))
     this.#caller.state = 'stopped'
     this.#unregister()
     for (const layer of layers) layer.close()

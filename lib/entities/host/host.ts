@@ -217,7 +217,7 @@ export class EntityHost {
     if (signal.aborted) return
     await within(this.#clock, partingMs, Promise.all([this.#giveUp(), server.drain(this.#calls, partingMs)]), signal)
     this.#end()
-    if (port.isRunning) await this.#board.callersRedirected()
+    if (port.isRunning) await this.#board.callersRedirected(leftMs())
   }
 
   /** Ends all entities that are left, and the lease. */

@@ -396,14 +396,24 @@ export class Client {
     return true
   }
 
-  /** Calls `done` when these peers have answered a message, or after `msMax`. Returns a function that cancels. */
+  /** Calls `done` when each peer has answered or disconnected, or after `msMax`. Returns a function that cancels. */
   whenAnswered(sessions: readonly WorkerSession[], msMax: number, done: () => void): () => void {
-    for (const session of sessions) session.probe()
-    return this.#probes.start(
-      sessions.map(({ name }) => name),
-      done,
-      sessions.length === 0 ? 0 : msMax,
-    )
+    const unanswered = new Set(sessions)
+    const cancel = (): void => {
+      unanswered.clear()
+      cancelTimer()
+    }
+    const finish = (): void => {
+      cancel()
+      done()
+    }
+    const cancelTimer = this.#parts.port.clock.after(sessions.length === 0 ? 0 : msMax, finish)
+    for (const session of sessions) {
+      session.probe(() => {
+        if (unanswered.delete(session) && unanswered.size === 0) finish()
+      })
+    }
+    return cancel
   }
 
   /** Aborts the call when its signal aborts, or when the handler that made it ends. */

@@ -19,6 +19,9 @@ import type { IncomingCall, LocalService } from '../server/incoming.js'
 import { Losses } from './losses.js'
 import type { OutgoingCall } from '../client/outgoing.js'
 
+/** Longest wait of a stop for a caller that is connected and does not answer. */
+const stallMsMax = 5_000
+
 /** A dispatcher, as its switchboard sees it. */
 interface SwitchboardUser {
   /** The peer stops. */
@@ -147,19 +150,24 @@ export class Switchboard implements PeerObserver {
     if (!this.#isOpen) this.#adverts.stop()
   }
 
-  /** Resolves when callers seem to know which services were withdrawn; see {@link Server.whenRedirected}. */
-  async callersRedirected(): Promise<void> {
+  /**
+   * Resolves when callers seem to know which services were withdrawn; see {@link Server.whenRedirected}.
+   *
+   * A stalled caller runs its timers before it reads of the withdrawal, and would lose their calls on a closed
+   * connection. So each caller must first answer a probe, within the rest of the grace, even if it counts as dead.
+   */
+  async callersRedirected(graceMs = 0): Promise<void> {
     if (this.server.counts.served === 0) return
-    // A caller that stands still sends no calls either. They would come later.
     const others = [...this.#sessions.values()].filter(({ name }) => name !== this.port.name)
     const callers = others.filter(({ isConnected }) => isConnected)
+    const waitMs = Math.min(Math.max(graceMs, quietMsMax), stallMsMax)
     await new Promise<void>((resolve) => {
       const end = (): void => {
         cancel()
         this.#redirections.delete(end)
         resolve()
       }
-      let cancel = this.client.whenAnswered(callers, quietMsMax, () => {
+      let cancel = this.client.whenAnswered(callers, waitMs, () => {
         cancel = this.server.whenRedirected(end)
       })
       this.#redirections.add(end)

@@ -63,6 +63,22 @@ t.test('a simulated dispatcher waits for its callers as a real one does', async 
   t.ok(tookMs >= 400 && tookMs < 450, `${tookMs} ms: the stall, and 100 ms without calls`)
 })
 
+t.test('a stop waits for a stalled caller that counts as dead, for up to 5 s of its grace', async (t) => {
+  for (const [stallMs, grace, fromMs, toMs] of [
+    [4_000, 30_000, 4_000, 4_200],
+    [60_000, 30_000, 5_000, 5_200],
+    [60_000, 1_500, 1_500, 1_700],
+  ] as const) {
+    const crew = await Crew.of(3)
+    crew.work(1).serve('name', () => 'worker')
+    await crew.sim.run(100)
+    await crew.value(crew.work(0).request('name'))
+    crew.sim.pause(0, stallMs)
+    const { tookMs } = await crew.settles(crew.work(1).stop({ grace }))
+    t.ok(tookMs >= fromMs && tookMs < toMs, `${tookMs} ms`)
+  }
+})
+
 t.test('a dispatcher stops although its simulation is not run', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('name', () => 'worker')
