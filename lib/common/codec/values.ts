@@ -20,6 +20,18 @@ addExtension({
   read: (list: [unknown, unknown][]) => new Map(list),
 })
 
+const errorClasses = [Error, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError]
+
+// The decoder's own reader passes the message to AggregateError as its list of errors, and so loses message and cause.
+addExtension({
+  type: ext.error,
+  read: ({ 0: name, 1: message, 2: cause }: [string, string, unknown]) => {
+    if (name === 'AggregateError') return new AggregateError([], message, { cause })
+    const Class = errorClasses.find((each) => each.name === name)
+    return Class ? new Class(message, { cause }) : Object.assign(new Error(message, { cause }), { name })
+  },
+})
+
 const settings = {
   useRecords: false,
   variableMapSize: true,

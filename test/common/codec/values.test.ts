@@ -270,3 +270,16 @@ t.test('any bytes are decoded or refused with a coded error', async () => {
     2_000,
   )
 })
+
+t.test('an error keeps its built-in class, its name, its message and its cause', async (t) => {
+  const options = { cause: { code: 7 } }
+  const classes = [Error, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError]
+  const fieldsOf = ({ constructor, name, message, cause }: Error): unknown[] => [constructor, name, message, cause]
+  for (const error of [
+    ...classes.map((Class) => new Class('failed', options)),
+    Object.assign(new Error('failed', options), { name: 'OwnError' }),
+    new AggregateError([new Error('one')], 'all failed', options),
+  ]) {
+    t.strictSame(fieldsOf(roundTrip(error) as Error), fieldsOf(error), error.name)
+  }
+})
