@@ -8,6 +8,10 @@ import type { ScheduledEvent } from './queue.js'
 export interface LinkOwner extends Socket {
   readonly machine: Machine
   readonly isClosed: boolean
+  /** Undefined for a raw socket, which talks to any cluster. */
+  readonly cluster: string | undefined
+  /** Reads the hello of the other end. Returns false, and reports it, if that end is of another cluster. */
+  admits(other: LinkOwner): boolean
   accept(dialler: Link): Link
   opened(link: Link): void
   frameArrives(bytes: Uint8Array, from: string): void
@@ -147,7 +151,13 @@ export class Link {
         if (to.socket === undefined || this.#network.refuses(from, to))
           return this.#answer(to, () => this.#fail('refused'))
         to.beforeRun()
-        this.#other = (to.socket as LinkOwner).accept(this)
+        const acceptor = to.socket as LinkOwner
+        if (!acceptor.admits(this.owner)) {
+          return this.#answer(to, () => {
+            if (!this.owner.admits(acceptor)) this.#fail('unreachable')
+          })
+        }
+        this.#other = acceptor.accept(this)
         this.#answer(to, () => this.#open())
       },
     }

@@ -21,6 +21,7 @@ const localAnswerUs = 500
 /** Sockets of a peer on the virtual network, valid until its machine crashes. */
 export class VirtualTransport implements Transport, LinkOwner {
   readonly machine: Machine
+  cluster: string | undefined
   readonly #network: Network
   readonly #epoch: number
   readonly #links = new Map<string, Link>()
@@ -55,13 +56,14 @@ export class VirtualTransport implements Transport, LinkOwner {
 
   /** Like {@link open}, but synchronous: bare peers use no promises. */
   openNow(
-    options: Pick<OpenOptions, 'maxDatagramBytes' | 'maxFrameBytes'>,
+    options: Pick<OpenOptions, 'maxDatagramBytes' | 'maxFrameBytes'> & { readonly cluster?: string },
     handlers: TransportHandlers,
   ): { host: string; port: number } {
     const { machine } = this
     if (machine.epoch !== this.#epoch) throw systemError('ENETDOWN', 'network is down')
     if (machine.socket !== undefined) throw systemError('EADDRINUSE', `address already in use ${machine.name}`)
     machine.socket = this
+    this.cluster = options.cluster
     this.#handlers = handlers
     this.#maxDatagramBytes = options.maxDatagramBytes
     this.#maxFrameBytes = options.maxFrameBytes
@@ -153,6 +155,13 @@ export class VirtualTransport implements Transport, LinkOwner {
     this.traffic.framesIn++
     this.traffic.frameBytesIn += bytes.length
     this.#handlers?.frame(bytes, from)
+  }
+
+  admits({ cluster, machine }: LinkOwner): boolean {
+    if (cluster === this.cluster || cluster === undefined || this.cluster === undefined) return true
+    this.traffic.rejected++
+    this.#handlers?.rejected(machine.name, `of cluster ${JSON.stringify(cluster)}, not ${JSON.stringify(this.cluster)}`)
+    return false
   }
 
   /** Accepts a connection and returns this side's end of it. */

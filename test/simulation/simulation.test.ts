@@ -266,3 +266,17 @@ t.test('the checks do not list all keys for each one that goes, and still find a
   t.strictSame(observer.getRemoteKeys(owner.name), ['empty'])
   t.strictSame(sim.violations, [])
 })
+
+t.test('a peer with another cluster name is rejected by its seeds, and founds no cluster', async (t) => {
+  const options = { cluster: 'blue' }
+  const sim = new Simulation({ peers: 2, options })
+  await sim.run(2_000)
+  options.cluster = 'green'
+  const stranger = sim.add()
+  const reasons = new Set<string>()
+  stranger.on('peer:rejected', ({ reason }) => reasons.add(reason))
+  await sim.run(10_000)
+  t.strictSame([stranger.isComplete, stranger.isFounder], [false, false])
+  t.strictSame([...reasons], ['of cluster "blue", not "green"'])
+  t.ok(sim.peers[0]?.isComplete)
+})
