@@ -4,6 +4,7 @@ import { aliveTimers } from '../../common/async/timers.js'
 import { within } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import { messageOf } from '../../common/thrown.js'
+import { watchStandby } from './standby.js'
 
 /** Time that a statement has. A connection has as long to open, unless its pool sets another time. */
 export const statementMs = 5_000
@@ -22,7 +23,7 @@ export class Connection {
   readonly #client: PoolClient
   readonly #mark: string
   readonly #broke: () => void
-  #isUnreplicated = false
+  readonly #checkStandby: () => void
   #isOver = false
 
   /**
@@ -48,7 +49,8 @@ export class Connection {
     this.#client = client
     this.#mark = mark
     this.#broke = () => broke(this)
-    client.on('error', this.#broke).on('notice', this.#heed)
+    client.on('error', this.#broke)
+    this.#checkStandby = watchStandby(client)
   }
 
   /** The id of the server process. A pooler makes one up. */
@@ -64,9 +66,7 @@ export class Connection {
   readonly query: Query = async (text, values = []) => {
     if (this.#isOver) throw new Error('the connection was closed')
     const results = await this.#client.query<string[]>({ text: this.#mark + text, values, rowMode: 'array' })
-    if (this.#isUnreplicated) {
-      throw new Error('the wait for a synchronous standby was cancelled, so the commit may be lost')
-    }
+    this.#checkStandby()
     // a text with several statements has a result for each
     return [results].flat().at(-1)?.rows ?? []
   }
@@ -75,7 +75,7 @@ export class Connection {
   release(): void {
     if (this.#isOver) return
     this.#isOver = true
-    this.#client.off('error', this.#broke).off('notice', this.#heed).release()
+    this.#client.off('error', this.#broke).release()
   }
 
   /** PostgreSQL closes the socket of an idle connection when its process has ended. Resolves then, or soon. */
@@ -85,11 +85,6 @@ export class Connection {
     const ended = new Promise((resolve) => this.#client.once('end', resolve))
     this.#client.release(true)
     await within(aliveTimers, closingMs, ended)
-  }
-
-  /** The text of a warning depends on the server's language. */
-  readonly #heed = ({ routine }: { readonly routine?: string | undefined }): void => {
-    this.#isUnreplicated ||= routine === 'SyncRepWaitForLSN'
   }
 }
 

@@ -6,6 +6,7 @@ import { isPool } from './address.js'
 import { piecesOf } from './blobs.js'
 import { queueError } from './connection.js'
 import { checkDeduping } from './deduping.js'
+import { watchStandby } from './standby.js'
 import { dedupedArgument, type Installed, jobArgument, type Staged } from './wire.js'
 
 /** Nothing reports the user's commit. So steps follow a job at doubling intervals, up to the next look. */
@@ -52,6 +53,7 @@ export function transactionsOf(engine: Engine, installed: Installed, notices: En
         jobs: ['id' in job ? dedupedArgument(job) : jobArgument(job, blob?.id)],
       }
       try {
+        const checkStandby = isBorrowed ? watchStandby(client) : undefined
         let result: unknown
         for (const [piece, bytes] of blob === undefined ? [[]] : piecesOf(installed, blob.bytes)) {
           const payload = bytes === undefined ? null : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
@@ -62,9 +64,11 @@ export function transactionsOf(engine: Engine, installed: Installed, notices: En
         }
         if (pauseMs > firstStepMs) stepIn(firstStepMs)
         const staged = stagedIn(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }
-        // A client hides that the wait for a standby was cancelled. A standby that has a later commit has the job too.
+        if (staged.isInTransaction) return staged
+        // A client may hide a cancelled wait for a standby. A standby that has a later commit has the job too.
         // A borrowed pool may have no connection for that commit while its callers wait here.
-        if (!staged.isInTransaction && !isBorrowed) await engine.putBlob(randomUUID(), new Uint8Array(1), true)
+        if (checkStandby !== undefined) checkStandby()
+        else await engine.putBlob(randomUUID(), new Uint8Array(1), true)
         return staged
       } catch (error) {
         throw queueError(error)

@@ -1,0 +1,31 @@
+/** A commit succeeds although its wait for a standby is cancelled. Only a warning shows that a failover can lose it. */
+
+interface NoticeSource {
+  on?(event: 'notice', listener: (notice: { readonly routine?: string | undefined }) => void): unknown
+}
+
+/** A client keeps one listener, as one for each statement would exceed the limit of its emitter. */
+const counters = new WeakMap<object, { cancelled: number }>()
+
+/**
+ * Returns a function that throws if a wait of this client was cancelled since this call. It sees only the warnings of a
+ * client of `pg`.
+ */
+export function watchStandby(client: object): () => void {
+  const counter = counters.get(client) ?? listen(client)
+  const before = counter.cancelled
+  return () => {
+    if (counter.cancelled === before) return
+    throw new Error('the wait for a synchronous standby was cancelled, so the commit may be lost')
+  }
+}
+
+function listen(client: NoticeSource): { cancelled: number } {
+  const counter = { cancelled: 0 }
+  counters.set(client, counter)
+  client.on?.('notice', ({ routine }) => {
+    // the text of a warning depends on the server's language
+    if (routine === 'SyncRepWaitForLSN') counter.cancelled++
+  })
+  return counter
+}
