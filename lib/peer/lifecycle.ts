@@ -44,7 +44,8 @@ type State =
   | { readonly kind: 'running' }
   /** The peer still runs, but `/readyz` answers 503. */
   | { readonly kind: 'draining'; readonly cancel: AbortController; readonly stopped: Promise<void> }
-  | { readonly kind: 'stopping' }
+  /** Without a departure if the stop has cancelled a start. */
+  | { readonly kind: 'stopping'; readonly departure?: Departure | undefined }
   /** The peer has left its cluster. Writes are refused. */
   | { readonly kind: 'stopped' }
 
@@ -69,6 +70,10 @@ export class PeerLifecycle {
     this.#steps = steps
     this.#announcer = announcer
     this.#clock = clock
+  }
+
+  get isStarting(): boolean {
+    return this.#state.kind === 'starting'
   }
 
   get isRunning(): boolean {
@@ -151,7 +156,8 @@ export class PeerLifecycle {
   stop({ drainMS, grace, timeoutMS, isTimeoutGiven }: StopSettings): Promise<void> {
     const waiting = this.#departure?.waiting
     if (this.#state.kind === 'running' && waiting === undefined) this.#departure = new Departure(this.#clock, timeoutMS)
-    const departure = this.isRunning || this.#state.kind === 'stopping' ? this.#departure : undefined
+    const closing = this.#state.kind === 'stopping' ? this.#state.departure : undefined
+    const departure = this.isRunning ? this.#departure : closing
     if (isTimeoutGiven) departure?.limit(timeoutMS)
     if (grace !== undefined) departure?.allow(grace)
     let stopped = waiting ?? (drainMS > 0 && this.isRunning ? this.#drain(drainMS) : this.#stopAfterLayers())
@@ -203,7 +209,7 @@ export class PeerLifecycle {
       state.cancel.abort(error)
       this.#closed = state.begun.then(() => this.#close())
     } else if (this.isRunning) {
-      this.#state = { kind: 'stopping' }
+      this.#state = { kind: 'stopping', departure: this.#departure }
       this.#closed = this.#close().then(() => {
         log('%s has stopped', this.#steps.name)
         this.#announcer.announce('stop', this.#peer)

@@ -163,3 +163,10 @@ t.test('a start ends the wait for the layers, and the peer runs again', async (t
   t.strictSame(seen, ['before', 'stopping', 'stop'])
   t.strictSame(sim.peers[1]!.livePeers(), [peer.name])
 })
+
+t.test('a stop that cancels a restart does not repeat the error of the stop before', async (t) => {
+  const { peer } = await cutOff()
+  await t.rejects(peer.stop({ timeoutMS: 700 }), { code: 'ERR_TIMEOUT' })
+  void peer.start().stop()
+  await t.resolves(peer.stop({ timeoutMS: 700 }))
+})
