@@ -148,6 +148,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
       announcer,
       user: this.delivery,
       host: this.host,
+      isStarting: () => this.lifecycle.isStarting,
       rejected,
     })
     this.shared = new Shared(this, (key) => this.delivery.beliefs.deleted(key))

@@ -96,6 +96,7 @@ export interface PortParts {
     drop(peer: string): void
     refreshSeeds(): void
   }
+  isStarting(): boolean
   rejected(from: string, reason: string): void
 }
 
@@ -179,6 +180,11 @@ export class PeerPort {
   /** Rises with every start; 0 before the first. */
   get incarnation(): number {
     return this.#parts.gossip.incarnation
+  }
+
+  /** Whether `start()` was called, and the peer does not run yet. */
+  get isStarting(): boolean {
+    return this.#parts.isStarting()
   }
 
   get isRunning(): boolean {

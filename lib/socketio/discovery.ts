@@ -108,7 +108,8 @@ export class Discovery {
   /** Begins a search, and returns a function that cancels it. Returns undefined if all servers are known. */
   search(group: string, remotes: Iterable<RemotePeer>, searcher: Searcher): (() => void) | undefined {
     const peers = new Set([...remotes].filter(({ isAlive, isListed }) => isAlive && !isListed))
-    const at = this.#port.isRunning && this.isJoining ? this.#port.clock.now() : undefined
+    const { isStarting, isRunning, clock } = this.#port
+    const at = isStarting || (isRunning && this.isJoining) ? clock.now() : undefined
     if (peers.size === 0 && at === undefined) return undefined
     const search = { searcher, group, peers, at }
     this.#searches.add(search)

@@ -165,7 +165,7 @@ export class AdapterHub implements PeerObserver {
   /** Whether no other server can respond to this one. */
   isAlone(server: LocalServer): boolean {
     if (this.isClosed(server)) return true
-    return this.#isStopped ? this.others(server).length === 0 : !this.hasReceivers(server)
+    return this.#isStopped && !this.#port.isStarting ? this.others(server).length === 0 : !this.hasReceivers(server)
   }
 
   /** Whether another server can get a message of this one. */

@@ -74,10 +74,14 @@ t.test('between two servers', async (t) => {
   await t.test('a script reaches both from its first moment', async (t) => {
     for (const { client } of members) client.on('ping me', (answer) => answer('here'))
     const calls = heard([a.client, b.client], 'from a script')
-    for (const point of ['ready', 'joined'] as const) {
+    for (const point of ['start', 'restart', 'ready', 'joined'] as const) {
       const peer = new Telepathine(0, [a.peer.name]).start()
       const script = new Server({ adapter: createAdapter(peer) })
-      await peer[point]()
+      if (point === 'restart') {
+        await peer.joined()
+        await peer.stop()
+        peer.start()
+      } else if (point !== 'start') await peer[point]()
       const [sockets, answers] = await Promise.all([script.allSockets(), script.timeout(5_000).emitWithAck('ping me')])
       t.strictSame([sockets.size, answers], [2, ['here', 'here']], point)
       await peer.stop()
