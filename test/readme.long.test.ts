@@ -16,10 +16,10 @@ const git = async (...args: string[]): Promise<string> => (await run('git', args
 t.setTimeout(600_000)
 
 t.test(
-  "README.md's first screen leads from an empty folder to a call between peers",
+  'README.md leads from an empty folder to two peers that share a key and an event',
   { timeout: 600_000 },
   async (t) => {
-    const [installation, program, start] = readPage('README.md').blocks
+    const [, installation, program, start] = readPage('README.md').blocks
     const parent = await mkdtemp(join(tmpdir(), 'telepathine-readme-'))
     t.teardown(() => rm(parent, { recursive: true, force: true }))
     // as a clone, but with the changes that are not committed yet
@@ -39,7 +39,7 @@ t.test(
 
     process.env['TELEPATHINE_INSTALLED'] = project
     const newcomer = await Newcomer.create(t)
-    t.match(start!.prints, 'has pid', 'the expected output has the result of a call')
+    t.match(start!.prints, 'has pid', 'the expected output has the key of the other peer')
     await newcomer.follow(program!)
     await newcomer.follow(start!)
   },
