@@ -1,6 +1,7 @@
 import type { Notice } from '../gossip/effects.js'
 import { systemKey } from '../peer/names.js'
 import { advertPrefix, Listed, toOrigin, type Origin } from './listing.js'
+import { foldersAbove } from './name.js'
 
 /** What is known of another peer's listing. */
 interface Run {
@@ -42,7 +43,7 @@ export class Catalog {
     if ((notice.kind !== 'set' && notice.kind !== 'delete') || !notice.key.startsWith(this.#prefix)) return
     const { peer } = notice
     const [origin, id] = notice.key.slice(this.#prefix.length).split(' ')
-    const run = this.learn({ peer, origin })
+    const run = this.#learn({ peer, origin })
     if (!run) return
     if (id === undefined) {
       run.isComplete = notice.kind === 'set'
@@ -62,7 +63,7 @@ export class Catalog {
   }
 
   /** Notes that a run exists, and returns it. Undefined without a valid origin. */
-  learn({ peer, origin: text }: Sharer): Run | undefined {
+  #learn({ peer, origin: text }: Sharer): Run | undefined {
     const known = this.#runs.get(`${peer} ${text}`)
     const origin = known ? undefined : toOrigin(text)
     if (!origin) return known
@@ -98,14 +99,17 @@ export class Catalog {
     return current.length > 0 && current.every((run) => run.isComplete && !mayHave(run, name))
   }
 
-  /** The live peer that has succeeded a sharer, if its whole folder is empty or cannot be read. */
-  blindSuccessor(sharer: Sharer, live: ReadonlySet<string>): string | undefined {
-    const current = currentRuns([...this.#runs.values()], sharer, live)
-    return current.find((run) => live.has(run.peer) && run.isComplete && run.entries.has('/'))?.peer
+  /** The folder above a file in which the live successor of its sharer sees no files. */
+  unseenFolder(name: string, sharer: Sharer, live: ReadonlySet<string>): { peer: string; folder: string } | undefined {
+    for (const run of currentRuns([...this.#runs.values()], sharer, live)) {
+      const folder = unseenAbove(run, name)
+      if (folder !== undefined && live.has(run.peer) && run.isComplete) return { peer: run.peer, folder }
+    }
+    return undefined
   }
 }
 
-/** The runs that speak for the files of a sharer now. */
+/** The runs whose listings decide about a sharer's files: the live ones of its source, or else the latest. */
 function currentRuns(runs: readonly Run[], { peer, origin: text }: Sharer, live: ReadonlySet<string>): Run[] {
   const origin = toOrigin(text)
   if (!origin) return []
@@ -118,9 +122,11 @@ function currentRuns(runs: readonly Run[], { peer, origin: text }: Sharer, live:
   return running.length > 0 ? running : related.filter((run) => run.origin.since === latest)
 }
 
-/** Whether a run lists a file, or a folder above it that it cannot read. */
-function mayHave({ entries }: Run, name: string): boolean {
-  if (entries.get(name) === Listed.present) return true
-  const parts = name.split('/')
-  return parts.some((_, depth) => entries.get(`${parts.slice(0, depth).join('/')}/`) === Listed.present)
+/** Whether a run lists a file, or a whole folder above it. */
+function mayHave(run: Run, name: string): boolean {
+  return run.entries.get(name) === Listed.present || unseenAbove(run, name) !== undefined
+}
+
+function unseenAbove({ entries }: Run, name: string): string | undefined {
+  return foldersAbove(name).find((folder) => entries.get(`${folder}/`) === Listed.present)
 }

@@ -105,7 +105,7 @@ export class Folder {
     if (!now) return 'missing'
     const opened = this.#opened
     this.#hasBirth ||= [opened, now].some(({ birthtimeMs, ctimeMs }) => birthtimeMs !== ctimeMs)
-    // a new folder can get the number of the old one
+    // a new folder can reuse the inode of the old one
     const isReborn = this.#hasBirth && now.birthtimeMs !== opened.birthtimeMs
     return now.dev === opened.dev && now.ino === opened.ino && !isReborn ? 'same' : 'replaced'
   }
@@ -203,7 +203,7 @@ export class Folder {
     try {
       const file = await createDurable(partial, 'wx', writable(kept ?? mode ?? usualMode(executable)))
       try {
-        // not every user and file system may do these
+        // chown needs privileges, and some file systems refuse chown and chmod
         if (old) await file.chown(old.uid, old.gid).catch(() => undefined)
         if (kept !== undefined) await file.chmod(writable(kept)).catch(() => undefined)
         await file.writeFile(data)
@@ -369,7 +369,7 @@ export function usualMode(executable: boolean): number {
   return executable ? 0o755 : 0o644
 }
 
-/** The bits of a mode that travel. The owner can always read a copy, and nobody else can write it. */
+/** The bits of a mode that are shared. The owner can always read a copy, and other users cannot write it. */
 export function sharedMode(mode: number): number {
   return (mode & 0o755) | 0o400
 }

@@ -5,14 +5,17 @@ import { portOf, type PeerPort } from '../peer/port.js'
 import { readWhole, usualMode, type FileOnDisk } from './folder.js'
 import { modesAbove } from './folder-modes.js'
 import { Listed, Listing } from './listing.js'
-import { nameFault } from './name.js'
+import { foldersAbove, nameFault } from './name.js'
 import { absolutePath, fileConfig, type FileConfig, type FileInputOptions } from './options.js'
+import type { Presence, Unknown } from './presence.js'
 import { type FileVersion, originOf, recordOf, toRecord, versionOf } from './record.js'
 import { FileShare, taskPrefix } from './share.js'
 import { Watch } from './watch.js'
 
 /** The task of listing all files. */
-const mark = `${taskPrefix}list`
+const listAll = `${taskPrefix}list`
+/** Followed by a name: the task of looking again at the files that this link or folder hides. */
+const review = `${taskPrefix}review `
 
 /**
  * Shares a file, or all files of a folder and its subfolders, and their changes.
@@ -20,7 +23,7 @@ const mark = `${taskPrefix}list`
  * Each file is a key of the peer: `file:` and the path within the folder, with `/` on every system. The value is a
  * {@link SharedFile}. When a file is deleted, its key is deleted.
  *
- * A folder that is empty at the start, or vanishes as a whole, may be a missing volume. It deletes nothing.
+ * A folder or subfolder that is empty at the start may be a missing volume, so it deletes nothing.
  *
  * A link is shared under its own name, if it is the path itself or leads to a file in the folder. Files above
  * `maxFileSize`, and names that some systems do not allow, are left out and reported by an `error` event. The last
@@ -38,10 +41,10 @@ export class FileInput extends FileShare {
   readonly #listing: Listing
   /** Shared version of each file. Bounded by the number of files. */
   readonly #shared = new Map<string, FileVersion>()
-  /** Folders that are listed as a whole, because they could not be read. */
-  #unreadable: readonly string[] = []
-  /** Missing files that count as deleted only once the folder shows a file. Defined while it shows none. */
-  #doubted: Set<string> | undefined
+  /** Folders that are listed as a whole, because they have shown no file since the start. */
+  readonly #unseenFolders = new Set<string>()
+  /** Listed files that are not visible, by the link or folder that hides them. Each of those is reported once. */
+  readonly #hidden = new Map<string, Set<string>>()
   #watch: Watch | undefined
 
   /**
@@ -67,16 +70,16 @@ export class FileInput extends FileShare {
       {
         settled: (name) => {
           if (!this.#watch) found.add(name)
-          // the mode of a folder travels with its files
+          // each file's record contains the modes of its folders
           else for (const each of [name, ...this.#watch.filesBelow(name)]) this.queue.add(each)
         },
         failed: (error) => this.report(error),
+        replaced: () => this.#reviewBelow(''),
       },
       true,
     )
     this.#watch = watch
-    if (watch.isEmpty) this.#doubt()
-    for (const name of [mark, ...found]) this.queue.add(name)
+    for (const name of [listAll, ...found]) this.queue.add(name)
     this.listen('delete', (_: string, key: string) => {
       const name = key.slice(this.keyPrefix.length)
       if (this.#listing.entries.get(name) === Listed.deleted) this.queue.add(name)
@@ -93,19 +96,28 @@ export class FileInput extends FileShare {
   protected async update(name: string): Promise<void> {
     const watch = this.#watch
     if (!watch) return
-    if (name === mark) return this.#complete(watch)
-    if (this.#unreadable.some((each) => !watch.unreadable.has(each) && !watch.unfollowed.has(each)))
-      this.queue.add(mark)
+    const { presence } = watch
+    if (name === listAll) return this.#listAll(presence)
+    if (name.startsWith(review)) return this.#review(name.slice(review.length), presence)
+    for (const folder of foldersAbove(name)) {
+      // receivers would ignore the later deletion of this file while its folder is listed as a whole
+      if (this.#unseenFolders.has(folder)) await this.#survey(folder, presence)
+      if (this.#hidden.has(folder)) this.queue.add(review + folder)
+    }
     let file: FileOnDisk | undefined
     try {
+      const seen = presence.observe(name)
+      const isDeleted = seen.kind !== 'present' && this.#listing.entries.get(name) === Listed.deleted
+      if (seen.kind === 'unknown' && !isDeleted) return this.#keep(name, seen)
+      if (seen.kind === 'absent' || this.#hidden.has(name)) this.#reviewBelow(name)
+      if (seen.kind === 'absent' || isDeleted) return this.#withdraw(name, watch)
       file = await this.#read(name, watch)
     } catch (error) {
       // the file is not deleted, so receivers keep their copies
       this.#list(name, Listed.present)
       throw error
     }
-    if (!file) return this.#withdraw(name, watch)
-    this.#endDoubt()
+    if (!file) return watch.expect(name)
     const before = this.#shared.get(name)
     const record = { ...recordOf(file, before, modesAbove(watch.root, name)), origin: this.#listing.origin }
     const version = versionOf(record)
@@ -120,10 +132,6 @@ export class FileInput extends FileShare {
 
   /** Reads a file; undefined if it is missing. */
   async #read(name: string, watch: Watch): Promise<FileOnDisk | undefined> {
-    if (watch.unfollowed.has(name)) {
-      const reason = 'the link leads to a folder, or to a place that is missing; its copies stay'
-      throw new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not shared: ${reason}`)
-    }
     const path = await watch.locate(name)
     const file = path === undefined ? undefined : await readWhole(path, name, this.#config.maxFileSize)
     const fault = file && nameFault(name)
@@ -133,33 +141,44 @@ export class FileInput extends FileShare {
     return real === name ? file : behindFolders(file, modesAbove(watch.root, real).slice(1))
   }
 
-  /** The folder shows no file, so its copies stay. */
-  #doubt(): void {
-    this.#doubted = new Set()
-    const cause = `${this.#path} shows no file, so nothing is deleted until it has one`
-    const hadFiles = [...this.#listing.entries].some(([name, listed]) => listed === Listed.present && name !== '/')
-    if (hadFiles) this.report(new TelepathineError('ERR_STOPPED', cause))
-    // an input often starts before its first file; a receiver that has copies reports an error
-    else this.#port.reporter.report({ code: 'ERR_STOPPED', subject: this.#path, cause, isHeard: true })
+  /** Keeps the copies of a file that may still exist. */
+  #keep(name: string, { at, reason }: Unknown): void {
+    if (at !== name && this.#listing.entries.get(name) !== Listed.present) return
+    this.#list(name, Listed.present)
+    const names = this.#hidden.get(at)
+    this.#hidden.set(at, (names ?? new Set<string>()).add(name))
+    if (names) return
+    const message = `${JSON.stringify(at || this.#path)} ${reason}, so receivers keep their copies`
+    this.report(new TelepathineError(at === '' ? 'ERR_STOPPED' : 'ERR_DENIED', message))
   }
 
-  #endDoubt(): void {
-    if (!this.#doubted) return
-    for (const name of [mark, ...this.#doubted]) this.queue.add(name)
-    this.#doubted = undefined
+  #reviewBelow(name: string): void {
+    for (const at of [...this.#hidden.keys(), ...this.#unseenFolders]) {
+      if (name === '' || at === name || at.startsWith(`${name}/`)) this.queue.add(review + at)
+    }
+  }
+
+  /** A new file in a folder, or the removal of a link or folder, can show that the files behind it are deleted. */
+  async #review(at: string, presence: Presence): Promise<void> {
+    if (this.#unseenFolders.has(at)) await this.#survey(at, presence)
+    const names = this.#hidden.get(at) ?? new Set()
+    for (const name of names) {
+      const seen = presence.observe(name)
+      if (seen.kind === 'unknown' && seen.at === at) continue
+      names.delete(name)
+      this.queue.add(name)
+    }
+    if (names.size === 0) this.#hidden.delete(at)
   }
 
   #withdraw(name: string, watch: Watch): void {
-    if (!this.#listing.entries.has(name) || !watch.confirms(name, undefined)) return
-    watch.mustBeDeleted(name)
-    if (!this.#doubted && watch.isOutOfSight(name) && watch.isEmpty) this.#doubt()
-    if (this.#doubted) return void this.#doubted.add(name)
+    if (!this.#listing.entries.has(name)) return watch.presence.forget(name)
+    if (!watch.confirms(name, undefined)) return
     const key = this.keyPrefix + name
     const isInEnded = this.peer.deadPeers().some((peer) => this.remote(peer, name) !== undefined)
     this.#list(name, isInEnded ? Listed.deleted : undefined)
     this.#shared.delete(name)
-    // it may have been the link behind which other files were kept
-    this.retryBlocked()
+    watch.presence.forget(name)
     // another input of this peer may have shared the name since
     if (originOf(toRecord(this.peer.get(key))) !== this.#listing.origin) return
     this.unshare(name)
@@ -172,15 +191,29 @@ export class FileInput extends FileShare {
   }
 
   /** Lists all files, also those that are not shared yet. */
-  #complete(watch: Watch): void {
-    this.#mustRun()
-    const folders = [...unknownIn(watch), ...(this.#doubted ? [''] : [])].map((folder) => `${folder}/`)
-    for (const name of [...watch.existing, ...watch.unfollowed, ...folders]) this.#listing.set(name, Listed.present)
+  async #listAll(presence: Presence): Promise<void> {
+    await this.#survey('', presence)
+    // an earlier input of this peer may have left folders in the listing
     for (const name of this.#listing.entries.keys()) {
-      if (name.endsWith('/') && !folders.includes(name)) this.#listing.set(name, undefined)
+      if (name.endsWith('/') && !this.#unseenFolders.has(name.slice(0, -1))) this.#list(name, undefined)
     }
-    this.#unreadable = unknownIn(watch)
     this.#listing.complete()
+    if (!this.#unseenFolders.has('')) return
+    // an input often starts before its first file, so only a receiver that has copies reports an error
+    const cause = `${this.#path} shows no file, so nothing is deleted until it has one`
+    this.#port.reporter.report({ code: 'ERR_STOPPED', subject: this.#path, cause, isHeard: true })
+  }
+
+  /** Lists the contents of a folder. Its own entry is withdrawn last, so that no file looks deleted meanwhile. */
+  async #survey(folder: string, presence: Presence): Promise<void> {
+    const names = await presence.survey(folder)
+    for (const name of names) {
+      this.#list(name, Listed.present)
+      if (name.endsWith('/')) this.#unseenFolders.add(name.slice(0, -1))
+    }
+    if (names.includes(`${folder}/`)) return
+    this.#list(`${folder}/`, undefined)
+    this.#unseenFolders.delete(folder)
   }
 
   #mustRun(): void {
@@ -188,12 +221,7 @@ export class FileInput extends FileShare {
   }
 }
 
-/** The names below which files may exist unseen. */
-function unknownIn({ unreadable, unfollowed }: Watch): string[] {
-  return [...unreadable, ...unfollowed]
-}
-
-/** The copy of a link lies outside the folders of its target, so its own mode must keep out the users that they do. */
+/** The copy of a link lies outside the folders of its target, so its mode must exclude the users that those exclude. */
 function behindFolders(file: FileOnDisk, folders: readonly number[]): FileOnDisk {
   const entering = folders.reduce((all, mode) => all & mode, 0o011)
   return entering === 0o011

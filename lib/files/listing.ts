@@ -6,7 +6,7 @@ import { hashOf } from './record.js'
 export const Listed = {
   /** The input has deleted a file that an ended peer still has. */
   deleted: 0,
-  /** The file exists, even if it cannot be shared. A name that ends in `/` is a folder that cannot be read. */
+  /** The file exists, even if it cannot be shared. A name that ends in `/` is a folder whose files are unknown. */
   present: 1,
 } as const
 

@@ -50,3 +50,8 @@ function generalFault(path: string, bytesMax: number): string | undefined {
   }
   return undefined
 }
+
+/** The folders that contain a name, from the root down. The root is the empty name. */
+export function foldersAbove(name: string): string[] {
+  return name.split('/').map((_, depth, parts) => parts.slice(0, depth).join('/'))
+}

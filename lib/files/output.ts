@@ -1,6 +1,5 @@
 import { systemClock } from '../common/time/clock.js'
 import type { Telepathine } from '../telepathine.js'
-import type { Notice } from '../gossip/effects.js'
 import { TelepathineError } from '../common/errors.js'
 import { portOf, type PeerPort } from '../peer/port.js'
 import { Catalog, type Sharer } from './catalog.js'
@@ -65,10 +64,8 @@ export class FileOutput extends FileShare {
   readonly #deleted = new Map<string, string>()
   /** Functions that cancel the grace of each peer. */
   readonly #graces = new Map<string, () => void>()
-  /** Peers whose listings are not known, because they counted as dead when this object was made. */
-  readonly #unread = new Set<string>()
-  /** Peers whose empty folder was reported. Bounded by the known peers. */
-  readonly #blind = new Set<string>()
+  /** The empty folders of each peer that were reported. Bounded by the listings. */
+  readonly #reported = new Map<string, Set<string>>()
   #folder: Folder | undefined
   #copies: Ledger<Copy> | undefined
 
@@ -137,18 +134,22 @@ export class FileOutput extends FileShare {
     }
     if (!copy) return void (offers.length === 0 && this.#targets.delete(target))
     if (!chosen && deleter !== copy.peer && !this.#catalog.isDeleted(name, copy, live, only)) {
-      return this.#reportIfBlind(copy, live)
+      return this.#reportIfUnseen(copy, live)
     }
     if (deleter !== undefined) this.#deleted.set(target, deleter)
     await this.#remove(target, copy, folder, copies)
     if (offers.length === 0 && !this.queue.has(target)) this.#targets.delete(target)
   }
 
-  #reportIfBlind(copy: Copy, live: ReadonlySet<string>): void {
-    const peer = this.#catalog.blindSuccessor(copy, live)
-    if (peer === undefined || this.#blind.has(peer)) return
-    this.#blind.add(peer)
-    const message = `the shared folder of ${peer} is empty or cannot be read: the copies in ${this.#path} stay`
+  #reportIfUnseen(copy: Copy, live: ReadonlySet<string>): void {
+    const unseen = this.#catalog.unseenFolder(copy.name, copy, live)
+    if (!unseen) return
+    const { peer, folder } = unseen
+    const reported = this.#reported.get(peer) ?? new Set()
+    if (reported.has(folder)) return
+    this.#reported.set(peer, reported.add(folder))
+    const what = folder === '' ? 'the shared folder' : `the subfolder ${JSON.stringify(folder)}`
+    const message = `${what} of ${peer} is empty or cannot be read: the copies in ${this.#path} stay`
     this.report(new TelepathineError('ERR_STOPPED', message))
   }
 
@@ -255,36 +256,26 @@ export class FileOutput extends FileShare {
     )
     // the port reports only the adverts of live peers to a new observer
     for (const peer of this.peer.deadPeers()) {
-      this.#unread.add(peer)
-      for (const name of this.namesOf(peer)) this.#catalog.learn({ peer, origin: originOf(this.remote(peer, name)) })
+      for (const notice of this.#port.advertsOf(peer)) this.#catalog.take(notice)
     }
   }
 
   #peerChanged(peer: string, kind: 'peer:start' | 'peer:stop' | 'peer:forgotten'): void {
     this.#graces.get(peer)?.()
     this.#graces.delete(peer)
-    this.#blind.delete(peer)
+    this.#reported.delete(peer)
     if (kind !== 'peer:stop') this.#outranked.delete(peer)
     if (kind === 'peer:start')
       this.#graces.set(
         peer,
         systemClock.after(graceMs, () => this.#endGrace(peer)),
       )
-    if (kind !== 'peer:stop' && this.#unread.delete(peer) && kind === 'peer:start') this.#readListings(peer)
     if (kind === 'peer:forgotten') {
       this.#catalog.forget(peer)
       this.#incarnations.delete(peer)
     }
     for (const name of this.namesOf(peer)) this.#schedule(name, peer)
     for (const [target, copy] of this.#copies?.entries ?? []) if (copy.peer === peer) this.queue.add(target)
-  }
-
-  #readListings(peer: string): void {
-    const notices = (batch: readonly Notice[]): void => {
-      for (const notice of batch) if (notice.kind === 'set' && notice.peer === peer) this.#catalog.take(notice)
-    }
-    const end = this.#port.observe({ notices })
-    end()
   }
 
   /** Removes the copies that a running peer without a listing has not shared again. */

@@ -1,5 +1,6 @@
-/** Names in a batch. Most of the cost of a small file is to wake a thread for each call, and a batch shares that. */
 import { outsideRequest } from '../common/async/context.js'
+
+/** Names in a batch. Most of the cost of a small file is to wake a thread for each call, and a batch shares that. */
 const batchSize = 32
 
 /**

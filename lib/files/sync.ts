@@ -105,14 +105,16 @@ export class FileSync extends FileShare {
     const { keyPrefix, stateDirectory, settleMS } = this.#config
     this.#folder = await Folder.open(this.#path, this.#config)
     const bases = (this.#bases = await Bases.open(this.#path, keyPrefix, stateDirectory))
+    const found = new Set<string>()
     this.#watch = await Watch.open(this.#path, settleMS, {
-      settled: (name, deletedAt) => this.#settled(name, deletedAt),
+      settled: (name, deletedAt) => (this.#watch ? this.#settled(name, deletedAt) : found.add(name)),
       failed: (error) => this.report(error),
       replaced: () => this.#replaced(),
     })
+    for (const name of found) this.queue.add(name)
     await this.queue.passed()
     await this.#folder.removePartials(bases.names)
-    this.#wasEmptied = this.#watch.isEmpty && bases.names.some((name) => bases.get(name)?.hash !== '')
+    this.#wasEmptied = this.#watch.presence.isEmpty && bases.names.some((name) => bases.get(name)?.hash !== '')
     if (this.#wasEmptied) {
       const message = `${this.#path} is empty or cannot be read: nothing is deleted, and other peers restore its files`
       this.report(new TelepathineError('ERR_STOPPED', message))
@@ -151,9 +153,9 @@ export class FileSync extends FileShare {
   #settled(name: string, deletedAt: number | undefined): void {
     if (this.#present.has(name)) this.#present.set(name, deletedAt && (this.#present.get(name) ?? deletedAt))
     this.queue.add(name)
-    // it may have been the link behind which other files were kept
-    if (deletedAt !== undefined && !this.#present.has(name)) this.retryBlocked()
-    // the mode of a folder travels with its files
+    // a new file or a removed link can be the evidence that other files were deleted
+    if (!this.#present.has(name)) this.retryBlocked()
+    // each file's record contains the modes of its folders
     if (this.#scanned) for (const below of this.#watch?.filesBelow(name) ?? []) this.queue.add(below)
   }
 
@@ -198,15 +200,22 @@ export class FileSync extends FileShare {
     await this.#chooseSharer(name, folder, bases)
   }
 
-  /** Undefined if the folder was replaced meanwhile. */
+  /** Undefined if the folder was replaced meanwhile, or the file has returned. */
   async #look(name: string, folder: Folder, bases: Bases): Promise<Sighting | undefined> {
+    const presence = this.#watch?.presence
+    presence?.observe(name)
     const changedAt = await folder.changeTimeOf(name)
     const file = await folder.read(name)
     await bases.upgrade(name, file, () => this.newestOf(this.peer.allPeers(), name))
     if (!file && this.#present.has(name)) {
       await this.#watch?.checkRoot()
       await folder.mustExist()
-      this.#watch?.mustBeDeleted(name)
+      const seen = this.#isReplaced ? undefined : presence?.observe(name)
+      if (seen?.kind === 'unknown') {
+        const cause = `${JSON.stringify(seen.at || this.#path)} ${seen.reason}`
+        throw new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not deleted: ${cause}`)
+      }
+      if (seen?.kind !== 'absent') return undefined
     }
     if (this.#isReplaced) return undefined
     const base = bases.get(name)
@@ -226,9 +235,14 @@ export class FileSync extends FileShare {
     } else if (this.#present.has(name) && base?.hash) {
       disk = { hash: '', time: this.#present.get(name) ?? Date.now(), hasNewMode: false }
     } else {
-      this.#present.delete(name)
+      this.#forget(name)
     }
     return { name, folder, bases, base, file, expected: { time: file?.time, changedAt }, above, disk, record, remote }
+  }
+
+  #forget(name: string): void {
+    this.#present.delete(name)
+    this.#watch?.presence.forget(name)
   }
 
   /** Publishes the state on disk as a new version. */
@@ -241,13 +255,13 @@ export class FileSync extends FileShare {
     let record: FileRecord = { deleted: true, time, ...ancestry }
     if (file) {
       const { mode, ...fields } = recordOf(file, base, above)
-      // a mode that only comes from the umask of this process does not travel
+      // a mode that only comes from the umask of this process is not shared
       const shared = permissionsOf({ mode: base?.hash && !disk?.hasNewMode ? base.mode : mode })
       record = { ...fields, ...shared, time, ...(time !== file.time && { modified: file.time }), ...ancestry }
     }
     // stored first, so the next start shares a deletion that a stop or a kill has cut off
     await bases.set(name, { ...versionOf(record), onDisk: file && (permissionsOf(file) as Permissions) })
-    if (!file) this.#present.delete(name)
+    if (!file) this.#forget(name)
     await this.#publish(name, record)
   }
 
@@ -262,13 +276,13 @@ export class FileSync extends FileShare {
     let taken: Base = version
     if ('deleted' in record) {
       if (file && !(await folder.remove(name, expected))) return false
-      this.#present.delete(name)
+      this.#forget(name)
       this.retryBlocked()
     } else {
       const { executable = base?.executable, modified = record.time } = record
       // an unchanged mode leaves that of the file on disk
       let mode = !file || record.mode !== base?.mode ? record.mode : undefined
-      // a version lifts no restriction that its peer has not seen
+      // a remote version must not loosen a local mode that its peer has not seen
       const isUnaware = file !== undefined && (disk?.hasNewMode === true || !hasSeen(remote, base))
       if (isUnaware && mode !== undefined) mode = within(mode, file?.mode)
       const folders = { wanted: record.folders, before: isUnaware ? undefined : base?.folders }
@@ -279,13 +293,14 @@ export class FileSync extends FileShare {
         : folder.setPermissions(name, options))
       if (!onDisk) return false
       const kept = { executable, mode: record.mode ?? base?.mode, folders: record.folders ?? base?.folders }
-      // such a restriction then shows as a change, and is shared; one that only comes from the umask is not
+      // the ledger omits that stricter mode, so the next update shares it, unless it only comes from the umask
       const isOwn = isUnaware && onDisk.mode !== record.mode && (disk?.hasNewMode === true || base?.mode !== undefined)
       const seen = isOwn ? (permissionsOf({ executable: onDisk.executable }) as Permissions) : onDisk
       taken = { ...version, ...permissionsOf(kept), onDisk: seen }
       if (!this.#isReplaced) this.#present.set(name, undefined)
       // a new subfolder is not watched yet, so a deletion right now would go unnoticed
       this.#watch?.expect(name)
+      this.#watch?.presence.observe(name)
       if (!disk && base?.hash && !this.#wasEmptied) this.#reportRestored(name)
     }
     await bases.set(name, taken)

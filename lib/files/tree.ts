@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer'
-import { lstatSync, watch, type FSWatcher, type Stats } from 'node:fs'
-import { lstat, readdir, readlink, realpath, stat } from 'node:fs/promises'
-import { basename, dirname, join, resolve, sep } from 'node:path'
+import { readlinkSync, watch, type FSWatcher, type Stats } from 'node:fs'
+import { lstat, readdir, realpath, stat } from 'node:fs/promises'
+import { basename, dirname, join, sep } from 'node:path'
 import { otherRuntime } from '../common/runtime.js'
 import { TelepathineError } from '../common/errors.js'
 import { ifMissing, isMissing } from './folder.js'
@@ -14,6 +14,8 @@ const volumeParts = /^\.\.(data|data_tmp|\d{4}(_\d\d){5}\.\d+)$/
 export interface TreeHandlers {
   /** The system reported a change of a name, or a scan found a file. The empty name is the root. */
   noticed(name: string, isCertain: boolean): void
+  /** The system reported that a name was created, moved or removed. */
+  renamed(name: string): void
   /** A folder cannot be read or watched, or has a name that is not UTF-8. */
   failed(error: Error): void
 }
@@ -31,34 +33,27 @@ export class Tree {
   base = ''
   /** Names that are links. The system does not report changes of their targets. */
   readonly links = new Set<string>()
-  /** Folders that could not be read. Their files are unknown, not deleted. */
-  readonly unreadable = new Set<string>()
-  /** Links to a folder, or to a place that cannot be seen. What they stand for is unknown, not deleted. */
-  readonly unfollowed = new Set<string>()
   readonly #path: string
   /** Name of the only file, if the path is not a folder. */
-  readonly #single: string | undefined
-  readonly #followsLinks: boolean
+  readonly single: string | undefined
+  readonly followsLinks: boolean
   readonly #handlers: TreeHandlers
-  /** The watcher of each folder, the names that were seen in it, and its file system. */
-  readonly #folders = new Map<
-    string,
-    { watcher: FSWatcher | undefined; readonly names: Set<string>; readonly device: number | undefined }
-  >()
+  /** The watcher of each folder, and the names that were seen in it. */
+  readonly #folders = new Map<string, { watcher: FSWatcher | undefined; readonly names: Set<string> }>()
   /** Failures that were reported, so that the next scan does not repeat them. */
   readonly #reported = new Set<string>()
   #closed = false
 
   constructor(path: string, isFolder: boolean, followsLinks: boolean, handlers: TreeHandlers) {
     this.#path = path
-    this.#single = isFolder ? undefined : basename(path)
-    this.#followsLinks = followsLinks
+    this.single = isFolder ? undefined : basename(path)
+    this.followsLinks = followsLinks
     this.#handlers = handlers
   }
 
   /** The folder that is watched, as the user named it. */
   get top(): string {
-    return this.#single === undefined ? this.#path : dirname(this.#path)
+    return this.single === undefined ? this.#path : dirname(this.#path)
   }
 
   /** Whether a name was a folder at the last scan. */
@@ -66,35 +61,12 @@ export class Tree {
     return this.#folders.has(name)
   }
 
-  /** The file system of a name's folder at the last scan. */
-  deviceAround(name: string): number | undefined {
-    return this.#folders.get(parentOf(name))?.device
-  }
-
-  /** Whether the nearest subfolder above a missing name has become a link, or is on another file system. */
-  isUnmounted(name: string, device: number | undefined): boolean {
-    const parent = parentOf(name)
-    if (parent === '' || device === undefined) return false
-    if (this.#isBehindLink(parent)) return true
-    const now = this.#deviceOf(parent)
-    return now === undefined ? this.isUnmounted(parent, device) : now !== device
-  }
-
-  #isBehindLink(folder: string): boolean {
-    if (folder === '' || this.#folders.has(folder)) return false
-    if (this.#isBehindLink(parentOf(folder))) return true
+  /** Whether a link belongs to a Kubernetes volume. Other links to folders are not followed: they could form cycles. */
+  isVolumeLink(name: string): boolean {
     try {
-      return lstatSync(join(this.base, folder)).isSymbolicLink()
+      return this.followsLinks && readlinkSync(join(this.top, name)) === `..data/${name}`
     } catch {
       return false
-    }
-  }
-
-  #deviceOf(folder: string): number | undefined {
-    try {
-      return lstatSync(join(this.base, folder)).dev
-    } catch {
-      return undefined
     }
   }
 
@@ -113,28 +85,13 @@ export class Tree {
     const siblings = this.#folders.get(parentOf(name))?.names
     if (own) siblings?.add(name)
     else siblings?.delete(name)
-    if (!own?.isSymbolicLink() || !this.#followsLinks) {
+    if (!own?.isSymbolicLink() || !this.followsLinks) {
       this.links.delete(name)
-      this.unfollowed.delete(name)
       return own
     }
     this.links.add(name)
     const target = await stat(path).catch(ifMissing)
-    const text = target && !target.isDirectory() ? undefined : await readlink(path).catch(ifMissing)
-    // other links to folders could form cycles
-    const isUnfollowed = target
-      ? target.isDirectory() && text !== `..data/${name}`
-      : text !== undefined && !(await this.#isGone(resolve(dirname(path), text)))
-    if (isUnfollowed) this.unfollowed.add(name)
-    else this.unfollowed.delete(name)
-    return target && isUnfollowed ? own : target
-  }
-
-  /** Whether a path is missing from a folder of this tree. Elsewhere, its volume may be missing instead. */
-  async #isGone(path: string): Promise<boolean> {
-    const folder = await realpath(dirname(path)).catch(ifMissing)
-    const isInside = folder !== undefined && join(folder, sep).startsWith(join(this.base, sep))
-    return isInside && !(await lstat(path).catch(ifMissing))
+    return target?.isDirectory() && !this.isVolumeLink(name) ? own : target
   }
 
   /**
@@ -145,7 +102,7 @@ export class Tree {
   async locate(name: string): Promise<string | undefined> {
     if (!(await this.#isReachable(name))) return undefined
     const real = await realpath(join(this.base, name)).catch(ifMissing)
-    if (real === undefined || this.#single !== undefined || real.startsWith(join(this.base, sep))) return real
+    if (real === undefined || this.single !== undefined || real.startsWith(join(this.base, sep))) return real
     if (!(await stat(real).catch(ifMissing))?.isFile()) return undefined
     const reason = 'the link leads out of the folder; give it a FileInput of its own'
     throw new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not shared: ${reason}`)
@@ -154,22 +111,18 @@ export class Tree {
   /** Watches a folder and its subfolders anew, and reports their files. */
   async scan(folder: string): Promise<void> {
     this.#watch(folder)
-    if (this.#single !== undefined) return this.#handlers.noticed(this.#single, false)
-    const entries = await entriesOf(join(this.base, folder)).catch((error: Error) => {
-      if (!isMissing(error)) this.unreadable.add(folder)
-      this.#fail(folder, error)
-    })
+    if (this.single !== undefined) return this.#handlers.noticed(this.single, false)
+    const entries = await entriesOf(join(this.base, folder)).catch((error: Error) => this.#fail(folder, error))
     if (!entries) return
     for (const entry of entries) {
-      const name = folder === '' ? entry.name.toString() : `${folder}/${entry.name.toString()}`
-      if (this.#isIgnored(name)) continue
+      const name = childOf(folder, entry.name.toString())
+      if (this.isIgnored(name)) continue
       if (!isUtf8(entry.name)) {
         const error = new TelepathineError('ERR_KEY', `${JSON.stringify(name)} is not shared: the name is not UTF-8`)
         this.#fail(`${folder}/${entry.name.toString('latin1')}`, error)
       } else if (entry.isDirectory()) await this.scan(name)
       else this.#handlers.noticed(name, false)
     }
-    this.unreadable.delete(folder)
   }
 
   /** Stops to watch a folder and its subfolders. */
@@ -177,7 +130,6 @@ export class Tree {
     for (const name of [folder, ...this.namesBelow(folder)]) {
       this.#folders.get(name)?.watcher?.close()
       this.#folders.delete(name)
-      this.unreadable.delete(name)
     }
   }
 
@@ -198,30 +150,34 @@ export class Tree {
     const { watcher: old, names = new Set<string>() } = this.#folders.get(folder) ?? {}
     let watcher: FSWatcher | undefined
     try {
-      if (!this.#closed) watcher = watch(join(this.base, folder), (_, name) => this.#event(folder, name))
+      if (!this.#closed) watcher = watch(join(this.base, folder), (type, name) => this.#event(folder, type, name))
     } catch (error) {
       this.#fail(folder, error as Error)
     }
     watcher?.on('error', () => this.#handlers.noticed(folder, true))
     old?.close()
-    this.#folders.set(folder, { watcher, names, device: this.#deviceOf(folder) })
+    this.#folders.set(folder, { watcher, names })
     if (folder !== '') this.#folders.get(parentOf(folder))?.names.add(folder)
   }
 
-  #event(folder: string, entry: string | null): void {
+  #event(folder: string, type: string, entry: string | null): void {
     Tree.events++
-    // an event about the root itself has its name
-    const isAboutRoot = folder === '' && entry === basename(this.base)
+    // an event about the watched folder itself carries that folder's name
+    const mayBeAboutFolder = entry === basename(folder || this.base)
+    const isAboutRoot = folder === '' && mayBeAboutFolder
     if (entry === null || isAboutRoot || entry.includes('\uFFFD')) this.#handlers.noticed(folder, true)
     if (entry === null) return
-    const name = folder === '' ? entry : `${folder}/${entry}`
-    if (!this.#isIgnored(name)) this.#handlers.noticed(name, true)
+    const name = childOf(folder, entry)
+    if (this.isIgnored(name)) return
+    if (type === 'rename' && !mayBeAboutFolder) this.#handlers.renamed(name)
+    this.#handlers.noticed(name, true)
   }
 
-  #isIgnored(name: string): boolean {
-    if (this.#single !== undefined) return name !== this.#single
+  /** Whether a name is never shared. */
+  isIgnored(name: string): boolean {
+    if (this.single !== undefined) return name !== this.single
     const isOwn = [partialPrefix, ledgerPrefix].some((prefix) => basename(name).startsWith(prefix))
-    return isOwn || (this.#followsLinks && volumeParts.test(name))
+    return isOwn || (this.followsLinks && volumeParts.test(name))
   }
 
   #fail(name: string, error: NodeJS.ErrnoException): void {
@@ -233,15 +189,22 @@ export class Tree {
 }
 
 /** Lists a folder with the bytes of each name, which need not be UTF-8. */
-async function entriesOf(path: string): Promise<{ readonly name: Buffer; isDirectory(): boolean }[]> {
+export async function entriesOf(
+  path: string,
+): Promise<{ readonly name: Buffer; isDirectory(): boolean; isFile(): boolean }[]> {
   if (otherRuntime() !== 'Bun') return readdir(path, { encoding: 'buffer', withFileTypes: true })
   // Bun returns either bytes or types
   return Promise.all(
     (await readdir(path, 'buffer')).map(async (name) => {
       const stats = await lstat(join(path, name.toString())).catch(ifMissing)
-      return { name, isDirectory: () => stats?.isDirectory() === true }
+      return { name, isDirectory: () => stats?.isDirectory() === true, isFile: () => stats?.isFile() === true }
     }),
   )
+}
+
+/** The name of an entry of a folder. */
+export function childOf(folder: string, entry: string): string {
+  return folder === '' ? entry : `${folder}/${entry}`
 }
 
 function parentOf(name: string): string {

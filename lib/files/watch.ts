@@ -4,6 +4,7 @@ import { join, sep } from 'node:path'
 import { afterLong, systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import type { FileOnDisk } from './folder.js'
+import { Presence } from './presence.js'
 import { Tree } from './tree.js'
 
 /** Editors replace a file by removing it first. A file that returns within this time does not count as deleted. */
@@ -42,8 +43,6 @@ interface Unsettled {
   changedAt: number
   /** Whether an event came during the check, which may then have read the state before it. */
   isStale: boolean
-  /** Whether the system has reported a change of this very name. */
-  isNoticed: boolean
   cancel: (() => void) | undefined
 }
 
@@ -54,6 +53,8 @@ interface Unsettled {
  * watch follows the path: it continues when the folder is replaced, or when a link in the path gets another target.
  */
 export class Watch {
+  /** A report about a missing file does not mean that it was deleted: this object decides that. */
+  readonly presence: Presence
   readonly #tree: Tree
   readonly #handlers: WatchHandlers
   readonly #poller: NodeJS.Timeout
@@ -64,12 +65,6 @@ export class Watch {
   readonly #settled = new Map<string, FileState>()
   /** Names for which `open` or `close` waits. */
   readonly #awaited = new Set<string>()
-  /** Files that were there when the root vanished or was replaced. No event has shown their deletion. */
-  readonly #outOfSight = new Set<string>()
-  /** Files that have vanished with the volume of a subfolder, and the file system that they were on. */
-  readonly #unmounted = new Map<string, number | undefined>()
-  /** Names that exist, but cannot be examined. */
-  readonly #hidden = new Set<string>()
   #onQuiet: () => void = () => undefined
   #phase: 'opening' | 'running' | 'closing' | 'closed' = 'opening'
   #isScanning = false
@@ -87,8 +82,10 @@ export class Watch {
     this.#handlers = handlers
     this.#tree = new Tree(path, isFolder, links, {
       noticed: (name, isCertain) => this.#noticed(name, isCertain),
+      renamed: (name) => this.presence.renamed(name),
       failed: (error) => handlers.failed(error),
     })
+    this.presence = new Presence(this.#tree)
     // also keeps the process alive
     this.#poller = setInterval(() => void this.#poll(), pollMs)
   }
@@ -104,37 +101,6 @@ export class Watch {
     return self
   }
 
-  /** Names that are files, may be files, or will be reported. */
-  get existing(): string[] {
-    return [
-      ...[...this.#settled].flatMap(([name, { isFile }]) => (isFile ? name : [])),
-      ...this.#unsettled.keys(),
-      ...this.#hidden,
-    ]
-  }
-
-  /** Whether the folder shows no file. */
-  get isEmpty(): boolean {
-    for (const [name, { isFile }] of this.#settled) if (isFile && !this.#outOfSight.has(name)) return false
-    return ![...this.#unsettled.values()].some(({ state }) => state?.isFile)
-  }
-
-  /** Whether a file has vanished together with the root, as by an unmount, and was not seen being deleted. */
-  isOutOfSight(name: string): boolean {
-    return this.#outOfSight.has(name)
-  }
-
-  /** @throws TelepathineError `ERR_DENIED` for a missing file that may still exist: unmounted, or behind a link */
-  mustBeDeleted(name: string): void {
-    const refusal = (why: string) =>
-      new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not deleted: ${why}`)
-    const isBehindLink = [...this.#tree.unfollowed].some((link) => name.startsWith(`${link}/`))
-    if (isBehindLink || this.#tree.isUnmounted(name, this.#unmounted.get(name)))
-      throw refusal('its folder is unmounted, or is a link')
-    const { isFile = true, isFolder = false } = this.#settled.get(name) ?? {}
-    if (!isFile && !isFolder) throw refusal('it has become a link or a device')
-  }
-
   /** The reported files below a name; none unless it is a folder. */
   filesBelow(name: string): string[] {
     return [...this.#tree.namesBelow(name)].filter((below) => this.#settled.has(below))
@@ -143,16 +109,6 @@ export class Watch {
   /** Real path of the root; for a single file, of its folder. */
   get root(): string {
     return this.#tree.base
-  }
-
-  /** See {@link Tree.unreadable}. */
-  get unreadable(): ReadonlySet<string> {
-    return this.#tree.unreadable
-  }
-
-  /** See {@link Tree.unfollowed}. */
-  get unfollowed(): ReadonlySet<string> {
-    return this.#tree.unfollowed
   }
 
   /** See {@link Tree.locate}. */
@@ -193,9 +149,9 @@ export class Watch {
     this.#phase = 'closing'
     this.#tree.close()
     this.#settleMs = Math.min(this.#settleMs, closingMs)
-    for (const [name, { cancel, changedAt, isNoticed = false }] of this.#unsettled) {
+    for (const [name, { cancel, changedAt }] of this.#unsettled) {
       cancel?.()
-      this.#begin(name, false, changedAt, isNoticed)
+      this.#begin(name, false, changedAt)
     }
     await this.#scanAndSettle()
     this.#phase = 'closed'
@@ -237,21 +193,21 @@ export class Watch {
       try {
         const base = await realpath(tree.top)
         const root = await stat(join(base, sep))
-        // a new folder can get the number of the old one; some systems give the time of the last change as the birth
+        // a new folder can reuse the inode; birthtime counts only after an event, as some systems return ctime for it
         const isKnown =
           base === tree.base &&
           root.dev === before?.dev &&
           root.ino === before.ino &&
           !(isSuspect && root.birthtimeMs !== before.birthtimeMs)
         if (isKnown && root.mode !== before.mode) {
-          // the mode of the root travels with its files
+          // each file's record contains the mode of the root
           this.#root = root
           for (const name of this.#settled.keys()) this.expect(name)
         }
         if (isKnown && !mustScan) return
         if (!isKnown) {
           if (tree.base !== '') this.#handlers.replaced?.()
-          this.#loseSight()
+          tree.drop('')
           tree.base = base
           this.#root = root
         }
@@ -259,16 +215,11 @@ export class Watch {
       } catch (error) {
         if (!before) return
         this.#root = undefined
-        this.#loseSight()
+        tree.drop('')
         if (this.#phase !== 'closing') this.#handlers.failed(error as Error)
       }
       await this.#compareAll([...this.#settled.keys()])
     }))
-  }
-
-  #loseSight(): void {
-    for (const name of this.#settled.keys()) if (!this.#unsettled.get(name)?.isNoticed) this.#outOfSight.add(name)
-    this.#tree.drop('')
   }
 
   #noticed(name: string, isCertain: boolean): void {
@@ -279,8 +230,6 @@ export class Watch {
     if (unsettled) unsettled.isStale ||= isCertain
     // known files are compared after the scan
     else if (isCertain || !this.#settled.has(name)) this.#begin(name, !isCertain)
-    const noticed = this.#unsettled.get(name)
-    if (noticed) noticed.isNoticed ||= isCertain
   }
 
   async #compareAll(names: readonly string[]): Promise<void> {
@@ -290,13 +239,12 @@ export class Watch {
   async #compare(name: string): Promise<void> {
     if (this.#unsettled.has(name)) return
     const state = await this.#stateOf(name)
-    if (state) this.#outOfSight.delete(name)
     const isLost = state?.isFolder === true && !this.#tree.hasFolder(name)
     if (isLost || !isSame(state, this.#settled.get(name))) this.expect(name)
   }
 
-  #begin(name: string, isFound = false, changedAt = Date.now(), isNoticed = false): void {
-    const unsettled: Unsettled = { state: null, checks: 0, changedAt, isStale: false, isNoticed, cancel: undefined }
+  #begin(name: string, isFound = false, changedAt = Date.now()): void {
+    const unsettled: Unsettled = { state: null, checks: 0, changedAt, isStale: false, cancel: undefined }
     this.#unsettled.set(name, unsettled)
     if (this.#isScanning || (isFound && this.#phase !== 'running')) this.#awaited.add(name)
     void this.#check(name, unsettled, isFound && this.#phase === 'opening')
@@ -333,11 +281,7 @@ export class Watch {
   #report(name: string, state: FileState | undefined, changedAt: number): void {
     this.#unsettled.delete(name)
     this.#release(name)
-    if (state) this.#outOfSight.delete(name)
     if (!state && this.#atClose.has(name)) return
-    const device = this.#outOfSight.has(name) ? undefined : this.#settled.get(name)?.device
-    if (state) this.#unmounted.delete(name)
-    else if (this.#tree.isUnmounted(name, device)) this.#unmounted.set(name, device)
     if (state && (!state.isFolder || this.#tree.links.has(name))) this.#settled.set(name, state)
     else this.#settled.delete(name)
     this.#handlers.settled(name, state ? undefined : changedAt)
@@ -352,11 +296,9 @@ export class Watch {
     this.#handlers.failed(new TelepathineError('ERR_BUSY', message))
   }
 
-  /** Resolves to undefined for a missing file. One that cannot be examined is reported, and its reader fails. */
+  /** Resolves to undefined for a file that is missing or cannot be examined. */
   async #stateOf(name: string): Promise<FileState | undefined> {
-    const stats = await this.#tree.stat(name).catch(() => null)
-    if (stats === null) this.#hidden.add(name)
-    else this.#hidden.delete(name)
+    const stats = await this.#tree.stat(name).catch(() => undefined)
     if (!stats) return undefined
     const { size, mtimeMs, ctimeMs, ino, mode } = stats
     const kind = { isFile: stats.isFile(), isFolder: stats.isDirectory() }
@@ -366,7 +308,7 @@ export class Watch {
       exactTime: mtimeMs,
       changeTime: ctimeMs,
       inode: ino,
-      device: this.#tree.deviceAround(name),
+      device: stats.dev,
       mode,
       ...kind,
     }
@@ -383,8 +325,7 @@ interface FileState {
   /** Shows an edit that has restored the modification time. */
   readonly changeTime: number
   readonly inode: number
-  /** The file system of its folder. An overlay gives files another number than folders. */
-  readonly device: number | undefined
+  readonly device: number
   readonly mode: number
   readonly isFile: boolean
   readonly isFolder: boolean
@@ -393,6 +334,6 @@ interface FileState {
 /** Whether two states are equal. `null` stands for an unknown state. */
 function isSame(a: FileState | undefined, b: FileState | undefined | null): boolean {
   if (!a || !b) return a === b
-  if (a.isFile && a.changeTime !== b.changeTime) return false
+  if (a.device !== b.device || (a.isFile && a.changeTime !== b.changeTime)) return false
   return a.size === b.size && a.exactTime === b.exactTime && a.inode === b.inode && a.mode === b.mode
 }

@@ -374,16 +374,18 @@ export class PeerPort {
     for (const { handler } of this.ownWrites.find(name)) handler({ kind, name, value, expiresAt })
   }
 
-  #known(): Notice[] {
+  /** The adverts of another peer, live or dead, as notices. */
+  advertsOf(peer: string): Notice[] {
     const { gossip, clock } = this.#parts
     const now = clock.now()
-    return gossip.peers('live').flatMap((peer) => [
-      { kind: 'peer:start', peer } as const,
-      ...gossip.keys(peer, now, systemKey('')).flatMap((key) => {
-        const held = userKey(key) === undefined ? gossip.get(peer, key, now) : undefined
-        return held ? ({ kind: 'set', peer, key, value: held.value, deadline: held.deadline } as const) : []
-      }),
-    ])
+    return gossip.keys(peer, now, systemKey('')).flatMap((key) => {
+      const held = userKey(key) === undefined ? gossip.get(peer, key, now) : undefined
+      return held ? ({ kind: 'set', peer, key, value: held.value, deadline: held.deadline } as const) : []
+    })
+  }
+
+  #known(): Notice[] {
+    return this.#parts.gossip.peers('live').flatMap((peer) => [{ kind: 'peer:start', peer }, ...this.advertsOf(peer)])
   }
 }
 

@@ -1,5 +1,5 @@
 // Sharers and receivers that restart, as real peers on loopback.
-import { rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import t, { type Test } from 'tap'
@@ -163,6 +163,38 @@ t.test('a deletion just before the end of a sharer reaches a receiver that start
   await input.end()
   await receiver()
   await has({ b: 'b' })
+})
+
+t.test('an output that opens on a running peer applies the deletions of an ended sharer', async (t) => {
+  const { from, to, sharer, receiver, has } = await scene(t, { a: 'a', b: 'b' })
+  const [input, { peer, share }] = [await sharer(), await receiver()]
+  await has({ a: 'a', b: 'b' })
+  await share.close()
+  rmSync(join(from, 'a'))
+  await input.end()
+  await until(() => peer.deadPeers().includes(input.peer.name))
+  await (await new present.FileOutput(peer, to).ready()).close()
+  t.strictSame(await filesOf(to), { b: 'b' })
+})
+
+t.test('a subfolder that is empty at the start keeps its copies until it has a file or is removed', async (t) => {
+  const { from, put, sharer, receiver, has, errors, removed } = await scene(t, { top: '', old: '' })
+  for (const name of ['filled/deep', 'removed']) mkdirSync(join(from, name), { recursive: true })
+  const kept = { 'filled/deep/x': '', 'filled/y': '', 'removed/x': '' }
+  for (const name of Object.keys(kept)) put(name, '')
+  const [first] = [await sharer(), await receiver()]
+  await has({ ...kept, top: '', old: '' })
+  await first.end()
+  for (const name of ['old', 'filled/deep', 'filled/y', 'removed/x']) rmSync(join(from, name), { recursive: true })
+  await sharer()
+  await until(() => errors.length === 2)
+  await has({ ...kept, top: '' })
+  t.strictSame(errors, ['ERR_STOPPED', 'ERR_STOPPED'])
+  put('filled/y', 'back')
+  await has({ 'filled/y': 'back', 'removed/x': '', top: '' })
+  t.notOk(removed.includes('filled/y'))
+  for (const name of ['removed', 'filled/y']) rmSync(join(from, name), { recursive: true })
+  await has({ top: '' })
 })
 
 t.test('copies stay when a peer that syncs hands over its files', async (t) => {

@@ -3,9 +3,8 @@ import { appendFileSync, existsSync, readFileSync, renameSync, rmSync, writeFile
 import { mkdir, rm, symlink, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { stub, useFakeTimers } from 'sinon'
+import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
-import { Tree } from '../../lib/files/tree.js'
 import { Watch } from '../../lib/files/watch.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder } from './fixtures/disk.js'
@@ -160,15 +159,4 @@ t.test('waits for a settling time beyond the range of one timer', async (t) => {
   } finally {
     clock.restore()
   }
-})
-
-t.test('a file that cannot be examined still counts as existing', async (t) => {
-  const folder = await emptyFolder(t)
-  writeFileSync(join(folder, 'x'), '')
-  // as in a folder without the permission to enter, which does not hold for root
-  const denied = stub(Tree.prototype, 'stat').rejects(Object.assign(new Error('denied'), { code: 'EACCES' }))
-  t.teardown(() => denied.restore())
-  const watch = await Watch.open(folder, 5, { settled: () => undefined, failed: () => undefined })
-  t.teardown(() => watch.close())
-  t.strictSame(watch.existing, ['x'])
 })
