@@ -245,7 +245,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     const receive = (_: string, value: unknown, key: string): void => this.#receiveOrder(key, value)
     this.#offs.push(
       this.#peer.believe(`${wantKey}*`, receive),
-      // an overloaded peer cannot adopt a value, but still hears of it
+      // an overloaded peer cannot adopt an order, but still receives the event
       this.#peer.know(`${wantKey}*`, receive),
       this.#peer.know(`${standingKey}*`, check),
     )
@@ -487,7 +487,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     if (hasJoined) this.#early.clear()
     const usesStoredOrders = hasJoined && clock.now() >= this.#storedOrdersAt
     for (const [app, { want }] of this.#orders.all) {
-      // read from the file: another peer may know a newer one
+      // this order comes from the file, and another peer may know a newer one
       if (!this.#confirmed.has(app) && !usesStoredOrders) continue
       const published = readWant(this.#peer.get(wantKey + app), clock.wall())
       // gossip keeps the value that was set last, which may be an older order

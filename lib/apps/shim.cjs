@@ -28,8 +28,8 @@ const { Worker } = require('node:worker_threads')
 
 /** An app that takes no tasks counts as started after this time. */
 const settleMs = 1_000
-/** With one task at a time: the wait for a task's own answer if it has only timers left, which may be leftovers. */
-const timersMs = 2_000
+/** Time for a module to add a listener before its anonymous export gets the tasks. */
+const listenMs = 5_000
 /** Time for the app to end after its peer has closed the channel, or has died. */
 const endMs = 2_000
 /** Values that a generator may be ahead of its caller. */
@@ -47,7 +47,7 @@ const sendRaw = /** @type {(...values: any[]) => boolean} */ (process.send?.bind
 /** @type {AsyncLocalStorage<{ task: Task | undefined, channel?: Channel } | undefined>} */
 const current = new AsyncLocalStorage()
 const emit = process.emit
-/** The exported function, once it is known to be the handler. @type {Function | undefined} */
+/** The exported function while it gets the tasks. @type {{ run: Function, isCertain: boolean } | undefined} */
 let handler
 /** The uncaught error that was reported last. @type {unknown} */
 let reported
@@ -72,7 +72,7 @@ function install() {
     news: { value: sender(publish) },
     forTask: { value: forTask },
   })
-  // the event of the shim's own thread comes first
+  // waits a tick, so that the thread of endWithPeer() does not count as a thread of the app
   process.nextTick(() => process.once('worker', () => (hasThreads = true)))
   setImmediate(startUp)
 }
@@ -81,9 +81,11 @@ function install() {
 function startUp() {
   let hasLoaded = false
   const serveListener = (until = performance.now() + topLevelMs) => {
-    if (handler || !isListening()) return
+    if (handler?.isCertain || !isListening()) return
+    if (handler) post('listened')
+    handler = undefined
     hasListened = true
-    // with only its three pipes left, a module can await nothing but a message
+    // if only stdout, stderr and the IPC channel are open, the module awaits a message and must get one
     const isEarly = !hasLoaded && activeResources().some((type, index) => type !== 'PipeWrap' || index >= 3)
     if (isEarly && performance.now() < until) setTimeout(serveListener, 50, until).unref()
     else post('ready', { isEarly })
@@ -91,48 +93,65 @@ function startUp() {
   }
   process.on('newListener', (name) => name === 'message' && outside(() => setImmediate(serveListener)))
   setImmediate(serveListener)
+  // process.removeAllListeners() also removes the listener above
+  const poll = setInterval(() => (hasListened ? clearInterval(poll) : serveListener()), settleMs).unref()
   const { mainModule, argv } = process
   const loading = mainModule ? Promise.resolve(mainModule) : import(pathToFileURL(argv[1] ?? '').href)
   // a module that fails while it loads rejects, and its error ends the process
   loading.then((loaded) => {
     hasLoaded = true
     setTimeout(() => post('started'), settleMs).unref()
-    serveExport(mainModule ? mainModule.exports : loaded)
+    try {
+      serveExport(mainModule ? mainModule.exports : loaded)
+    } catch {
+      // exports that throw when they are read, as strict settings do, contain no handler
+    }
     serveListener()
   }, ignore)
 }
 
 /**
- * A program can export a function for another purpose, and listen at any later time. So the export is the handler only
- * if the module declares that, or if no listener can come because the process would end. @param {any} exported
+ * A program can export a function for another purpose, and listen at any later time. The export is certainly the handler
+ * if the module declares that, or if the process would end without a listener. While a socket or timer stays open, only
+ * an anonymous `default` is presumed to be the handler: a program calls its own functions by name or `module.exports`.
+ *
+ * @param {any} exported
  */
 function serveExport(exported) {
   const run = [exported, exported?.default].find((each) => typeof each === 'function')
   // only a class has a prototype that cannot be replaced
   if (!run || Reflect.getOwnPropertyDescriptor(run, 'prototype')?.writable === false) return
-  const serve = () => ((handler = run), process.channel?.ref(), post('ready'))
-  if (exported.telepathine === 'handler') serve()
+  const serve = (/** @type {boolean} */ isCertain) => {
+    handler = { run, isCertain }
+    if (isCertain) process.channel?.ref()
+    post('ready')
+  }
+  if (exported.telepathine === 'handler') return serve(true)
+  // compilers call an anonymous export `default_1`, `_default` or `file_default`
+  const isAnonymous = run.length <= 2 && /^$|(^|_)default(_1)?$/.test(run.name)
+  const mayServe = () => !hasListened && !isListening() && !process.exitCode
+  const presume = () => !handler && mayServe() && serve(false)
+  if (isAnonymous && run === exported.default) setTimeout(presume, listenMs).unref()
   else post('exported')
   // a program whose start-up has failed ends too: its Express app or its `main` must not get the tasks
-  if (handler || run.length > 2 || (run.length === 0 && !/^$|default|handle/i.test(run.name))) return
+  if (run.length > 2 || (run.length === 0 && !isAnonymous && !/handle/i.test(run.name))) return
   // the app's own listener for this event may begin further work, so only the second event counts
-  const serveIfIdle = (/** @type {number} */ code) => code === 0 && !hasListened && serve()
-  process.once('beforeExit', () => setImmediate(() => process.once('beforeExit', serveIfIdle)))
+  process.once('beforeExit', () => setImmediate(() => process.once('beforeExit', () => mayServe() && serve(true))))
 }
 
 /** @param {Order} order */
 function receive(order) {
   const { $telepathine: kind, id } = order
-  if (kind === 'task') return handler ? isStopped() || call(handler, order) : deliver(order)
+  if (kind === 'task') return handler ? isStopped() || call(handler.run, order) : deliver(order)
   if (kind === 'flush') return post('flushed')
   // a task that computes after an `await` comes first
   if (kind === 'ping') return setImmediate(post, 'pong')
   if (kind === 'sources') return post('sources', { files: hasThreads ? undefined : loadedFiles() })
-  if (!handler) return cancel(id, kind === 'forget')
+  if (!calls.has(id)) return kind === 'more' || cancel(id, kind === 'forget')
   if (kind !== 'more') calls.get(id)?.gone.abort()
   calls.get(id)?.more()
   // with one task at a time, the next one waits until the handler has returned
-  return kind === 'more' || (isSerial && calls.has(id)) || post('dropped', { id })
+  return kind === 'more' || isSerial || post('dropped', { id })
 }
 
 // ---- An exported handler: the answer is its return value.
@@ -261,7 +280,7 @@ function hold(task, message, rest) {
   if (isCertain || !isDoubtful(task)) return release(task), answer(task, message, rest)
   const check = () => task.held === held && (isDoubtful(task) ? setTimeout(check, 5) : release(task))
   if (held.length === 0) outside(() => (post('held', { id: order.id }), setImmediate(check)))
-  // more than one task's answer shows that the context also sends news, or works for a rival
+  // a message after a complete answer shows that this context also sends news, or answers other tasks
   const isSurplus = order.streams ? held.at(-1)?.isEnd : held.length > 0 && !message.isEnd
   // the app may change the value once `send` has returned
   const isFull = held.push(isJSON ? JSON.parse(JSON.stringify(message)) : deserialize(serialize(message))) > countMax
@@ -279,9 +298,8 @@ function isDoubtful(task) {
   }
   if (task.rivals || serial.sendsNews) return task.rivals ? task.rivals.size > 0 : isBusy()
   const [{ deadline }, heldAt] = [task.order, (work.heldAt ??= Date.now())]
-  const hasOnlyTimers = !serial.keepsContext && [...work.pending.values()].every((it) => it && '_destroyed' in it)
   // an operation that never ends must not cost the task its answer
-  const limitMs = Math.min(deadline ? 0.8 * (deadline - heldAt) : 60_000, hasOnlyTimers ? timersMs : Infinity)
+  const limitMs = deadline ? 0.8 * (deadline - heldAt) : 60_000
   serial.answersElsewhere ||= Date.now() - heldAt > limitMs
   return !serial.answersElsewhere && isBusy()
 }
@@ -301,7 +319,7 @@ function publishHeld(task) {
   task.held = []
 }
 
-/** The input of a channel for this task may still come, so it remains a rival. @param {Task} task */
+/** Fails a task. It counts as cancelled, so that its late answer is not taken for another task's. @param {Task} task */
 function fail(task) {
   if (task.state !== 'open') return
   post('uncertain', { id: task.order.id })

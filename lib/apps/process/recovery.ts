@@ -80,12 +80,12 @@ export class Recovery {
   }
 
   async #runAlone(token: string, input: unknown, options: TaskOptions): Promise<unknown> {
-    // known causes may take half of the places at most; suspects are few and cleared soon
+    // jobs that have caused a crash may fill half of the concurrency; suspected jobs are few, and need no limit
     const limit = Math.floor(this.#owner.shared().spec.config.concurrency / 2)
     if (this.#histories.get(token)?.isCause === true && this.#waiting >= limit) throw busy()
     this.#waiting++
     const turn = this.#queue.then(async () => {
-      // the cause may have been found meanwhile
+      // another job may have turned out to cause the crash meanwhile
       if (!this.#needsOwn(token)) return cleared
       if (this.#owner.shared().state === 'stopped') throw stopped()
       if (options.signal.aborted) throw new TelepathineError('ERR_ABORTED', 'the job was given back')
@@ -131,7 +131,7 @@ export class Recovery {
   #remember(token: string, crash: Crash, isCause: boolean): void {
     const before = this.#histories.get(token)
     if (isCause) {
-      // clears the other suspects
+      // this job caused the crash, so the other suspected jobs need not run alone
       crash.isExplained = true
       if (before !== undefined) before.crash.isExplained = true
     }

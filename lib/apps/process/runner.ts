@@ -129,7 +129,7 @@ export class AppRunner {
   #hasExport = false
   /** Whether a process took tasks while its module ran on. A restart then does not wait for the module again. */
   #isEndless = false
-  /** The last words of the process, if they say that another process holds its port or lock. */
+  /** The error or output line of the process that says that another process holds its port or lock. */
   #taken: string | undefined
   /** Start of the present process, unix ms. */
   #launchedAt = 0
@@ -180,12 +180,12 @@ export class AppRunner {
     return this.#hasTakenTasks
   }
 
-  /** Whether the last words of the app say that another process holds its port or lock. */
+  /** Whether the app's error or output says that another process holds its port or lock. */
   get isPlaceTaken(): boolean {
     return this.#taken !== undefined
   }
 
-  /** The port or the path of the socket that was taken; undefined if the last words name none. */
+  /** The port or the path of the socket that was taken; undefined if the app's error names none. */
   get takenAddress(): number | string | undefined {
     return addressIn(this.#taken ?? '')
   }
@@ -361,6 +361,8 @@ export class AppRunner {
       case 'exported':
         this.#hasExport = true
         return
+      case 'listened':
+        return this.#hint('its exported function got the tasks until it listened: to prevent that, name the function')
       case 'started':
         this.#isEndless = false
         if (this.notice !== undefined) this.#hint(this.notice)

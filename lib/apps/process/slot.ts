@@ -149,7 +149,7 @@ export class Slot {
     this.#isChosen = isChosen
     this.#obstacle = obstacle
     this.#isCurrent = false
-    // a caller that waits for this order must not see the old state under its name
+    // a caller that waits for this order must not take the previous state for its result
     const fresh = { order: want.order, error: obstacle, tried: false }
     if (obstacle !== undefined) this.#publish({ ...fresh, state: 'failed' })
     else if (this.#shouldRun) this.#publish({ ...fresh, state: 'starting' })

@@ -124,7 +124,7 @@ t.test(
 
 for (const [leftover, code, limitMs] of [
   ['a timer that ends', 'setTimeout(() => {}, 100)', 600_000],
-  ['a timer that sends', `setTimeout(() => process.send('idle'), 20_000)`, 600_000],
+  ['a timer beyond its deadline', `setTimeout(() => process.send('idle'), 20_000)`, 500],
   ['a promise that never settles', 'new Promise(() => {})', 500],
 ] as const) {
   t.test(`with one task at a time, a queue answers a task that has left ${leftover}`, async (t) => {
@@ -144,9 +144,9 @@ t.test('with one task at a time, a single message during a slow first task is ne
     t,
     `let isBegun = false
     const timer = setInterval(() => isBegun && (clearInterval(timer), process.send('status')), 1)
-    process.on('message', async (id) => {
+    process.on('message', (id) => {
       isBegun = true
-      process.send(await require('timers/promises').setTimeout(2500, id))
+      setTimeout(() => process.send(id), 2500)
     })`,
     { concurrency: 1 },
   )
