@@ -3,13 +3,14 @@ import type { HandlerContext } from '../work/server/handler.js'
 import type { CallTimes } from '../work/server/shedder.js'
 import type { Call } from '../work/types.js'
 import type { Act } from './definition.js'
+import type { StrayCopy } from './stray-copy.js'
 import type { EntityCall } from './types.js'
 
 const none: readonly never[] = []
 
 /**
  * One use of an entity, from its arrival: a method or a hook, the opening of a kept entity, or an operator's deletion.
- * The calls that it makes are nested in it.
+ * The calls that it makes are nested in it. Its changes take effect when it succeeds.
  */
 export class Turn implements HandlerContext, CallTimes {
   readonly act: Act | 'keep' | 'delete'
@@ -32,6 +33,16 @@ export class Turn implements HandlerContext, CallTimes {
   onAbort: (() => void) | undefined
   /** Called when the stored state has been read for it. */
   onLoad: (() => void) | undefined
+  /** Its copy of the state, once it has asked for one. */
+  copy: { value: unknown } | undefined
+  /** The copy that code outside its async context has got meanwhile. */
+  strayCopy: StrayCopy | undefined
+  /** The encoded initial state, once it has deleted the stored one. */
+  initial: Uint8Array | undefined
+  /** Undefined: as before. */
+  isKept: boolean | undefined
+  events: Uint8Array[] | undefined
+  eventBytes = 0
   readonly #served: Call | undefined
   #controller: AbortController | undefined
   #reason: unknown
@@ -54,10 +65,10 @@ export class Turn implements HandlerContext, CallTimes {
     return { from: this.#served.from, deadline: this.#served.deadline, signal: this.#controller.signal }
   }
 
-  /** Also drops the arguments, because a timer that was set in the turn's async context keeps the turn in memory. */
-  finish(): void {
-    this.isFinished = true
+  /** Drops its arguments and changes: a timer that was set in its async context keeps the turn in memory. */
+  clear(): void {
     this.args = none
+    this.copy = this.strayCopy = this.initial = this.events = undefined
   }
 
   abort(reason: unknown): void {

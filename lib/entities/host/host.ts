@@ -26,7 +26,6 @@ import { Pacer } from './pacer.js'
 import { graceMsDefault, type HostParts } from './parts.js'
 import { answer } from './requests.js'
 import { Shard } from './shard.js'
-import { isChanged } from './snapshots.js'
 import { reportAborted } from '../../peer/health/aborted.js'
 import { eventLastsMs } from '../../peer/health/problems.js'
 import { finished } from '../../peer/stop-registry.js'
@@ -103,7 +102,7 @@ export class EntityHost {
       stacks,
       counts,
       heldBytes: new KeyLimit(maxHeldBytes),
-      samples: new Map(),
+      warn: (cause, remedy) => board.port.reporter.report({ code: 'ERR_OPTION', subject: cause, cause, remedy }),
       idlers,
       pacer,
       pause: () => board.server.runner.pause(),
@@ -127,10 +126,7 @@ export class EntityHost {
     this.#keeper = new Keeper({ clock, store, locate, isProposed: (index) => this.#isProposed(index) })
     const parts = { store, shards: this.#shards, locate }
     this.#calls = this.#offer(servicesOf(type).calls, (request: Request, call) => answer(parts, request, call))
-    every(clock, eventLastsMs / 2, () => {
-      this.#reportOtherQueue()
-      this.#reportLateChange()
-    })
+    every(clock, eventLastsMs / 2, () => this.#reportOtherQueue())
     board.rosterListeners.add(this.#rosterChanged)
     store.start()
   }
@@ -231,7 +227,6 @@ export class EntityHost {
   }
 
   #end(): void {
-    this.#reportLateChange()
     this.#retired.delete(this)
     this.#board.rosterListeners.delete(this.#rosterChanged)
     this.#remove(this.#calls)
@@ -378,16 +373,6 @@ export class EntityHost {
     const { placement } = this.#setup
     const since = placement.counts(advert) ? Math.min(advert.since, placement.since) : standingBy
     if (since !== advert.since) this.#advertise({ ...advert, since })
-  }
-
-  /** Only a warning: a program may keep a copy on purpose, and assign it to `state` later. */
-  #reportLateChange(): void {
-    const { samples, definition } = this.#parts
-    if (![...samples.values()].some(isChanged)) return
-    samples.clear()
-    const cause = `a copy of a state of ${definition.name} was changed after its method or hook had ended`
-    const remedy = 'such a change is not stored: read entity.state in each method, and keep no reference into it'
-    this.#board.port.reporter.report({ code: 'ERR_OPTION', subject: cause, cause, remedy })
   }
 
   #reportOtherQueue(): void {

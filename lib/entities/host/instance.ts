@@ -49,14 +49,14 @@ export class Instance implements Idler {
 
   /** The turn whose code runs or awaits. */
   get running(): Turn | undefined {
-    return this.#state?.draft?.turn
+    return this.#state?.running
   }
 
   get isKept(): boolean {
     return this.#state?.isKept === true
   }
 
-  /** Whether a call holds the entity, or a change is being stored. */
+  /** Whether a call has it, or a change is being stored. */
   get isBusy(): boolean {
     return this.#holder?.isCall === true || this.#state?.written !== undefined
   }
@@ -247,7 +247,7 @@ export class Instance implements Idler {
     }
   }
 
-  /** Retries a failed read while a caller waits. A turn of the keeper fails at once, as the keeper retries it. */
+  /** Tries as long as a caller waits. The keeper has one try, and comes again. */
   async #load(turn: Turn): Promise<Loaded | Reply> {
     const { ownership, host } = this.#home
     const beganAt = host.clock.now()
@@ -282,11 +282,11 @@ export class Instance implements Idler {
     }
     const hasHook = open !== undefined || storedVersion !== version
     const hook: Turn = new Turn(async (entity) => {
-      await state.migrate()
+      await state.migrate(hook)
       // an async migrate may have been given up
       if (hook.isFinished) return
       await open?.(entity)
-      if (this.running === hook) this.#isOpen = true
+      if (state.running === hook) this.#isOpen = true
     }, chain)
     const failure = hasHook ? await this.#runHook(hook, !isCall) : undefined
     if (failure === undefined) {
@@ -326,7 +326,7 @@ export class Instance implements Idler {
     if (this.#state !== undefined) await this.#shut()
     if (this.isKept && !home.isClosing) {
       home.needsKeeper = true
-      // an entity that failed to open waits for the keeper's interval, so that it does not retry in a tight loop
+      // one that cannot open is tried at the next regular look
       if (this.#usedAt !== undefined) home.host.keptClosed()
     }
     this.#state = this.#usedAt = undefined
@@ -353,10 +353,10 @@ export class Instance implements Idler {
     return stored === noResult ? undefined : stored
   }
 
-  /** @param reports whether an error of the turn becomes an `error` event, because no caller gets it */
+  /** @param reports whether no caller gets what it throws */
   #execute(turn: Turn, reports: boolean): Outcome | Promise<Outcome> {
     const state = this.#state as State
-    state.begin(turn)
+    state.running = turn
     let returned: unknown
     try {
       returned = runHandler(turn, () => (turn.act as Act)(state.entity, ...turn.args))
@@ -386,28 +386,33 @@ export class Instance implements Idler {
   }
 
   #returned(turn: Turn, result: unknown, reports: boolean): Outcome {
-    const state = this.#state as State
-    turn.finish()
-    if (turn.isAborted) {
-      state.discard()
-      // the caller of an aborted turn is gone, unless the entity was lost
-      return state.lostReply()
-    }
+    const state = this.#finish(turn)
     try {
+      // the caller of an aborted turn is gone, unless the entity was lost
+      if (turn.isAborted) return state.lostReply()
+      state.checkStrayCopy(turn)
       const reply = resultReply(this.#home.host, result)
-      return state.apply() ?? reply
+      return state.apply(turn) ?? reply
     } catch (error) {
       return this.#threw(turn, error, reports)
+    } finally {
+      turn.clear()
     }
   }
 
   #threw(turn: Turn, thrown: unknown, reports: boolean): Outcome {
-    const state = this.#state as State
-    turn.finish()
+    const state = this.#finish(turn)
     turn.hasThrown = true
-    state.discard()
+    turn.clear()
     if (reports) this.#home.host.report(thrown)
-    // an error can contain the state, which is stale once the entity is lost
+    // an error shows the state as a result does
     return state.isValid() ? errorReply(this.#home.host, thrown) : state.lostReply()
+  }
+
+  #finish(turn: Turn): State {
+    const state = this.#state as State
+    state.running = undefined
+    turn.isFinished = true
+    return state
   }
 }

@@ -5,7 +5,6 @@ import type { EntitiesSettings } from '../options.js'
 import type { Ownership } from '../store/store.js'
 import type { Idlers } from './idlers.js'
 import type { Pacer } from './pacer.js'
-import type { Snapshot } from './snapshots.js'
 
 /** How long a method may go on after its abort, and how long a move or a hook may take. */
 export const graceMsDefault = 30_000
@@ -22,14 +21,13 @@ export interface HostParts {
   readonly counts: { open: number; waiting: number; listeners: number }
   /** The arguments of the waiting calls. */
   readonly heldBytes: KeyLimit
-  /** The first copy of a state that each method, and a hook, has left behind. The host warns if one changes. */
-  readonly samples: Map<unknown, Snapshot>
   readonly idlers: Idlers
   readonly pacer: Pacer
   /** If methods have blocked the event loop: resolves when it has turned. */
   readonly pause: () => Promise<void> | undefined
   /** Receives errors of hooks that no caller gets. */
   readonly report: (thrown: unknown) => void
+  readonly warn: (cause: string, remedy: string) => void
   /** A method or hook was given up because its shard had to leave. */
   readonly aborted: () => void
   /** An entity that is kept open has closed. */

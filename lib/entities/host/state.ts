@@ -7,10 +7,10 @@ import { checkFlag } from '../../common/options.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
 import { currentHandler } from '../../work/server/handler.js'
 import type { Loaded, StoredState } from '../store/store.js'
+import { StrayCopy } from '../stray-copy.js'
 import type { Turn } from '../turn.js'
 import type { CloseReason, Entity, EntityCall } from '../types.js'
 import { failed, labelOf, type Reply } from '../wire.js'
-import { Draft } from './draft.js'
 import type { Home } from './parts.js'
 import { copyOf, frozen, isPlain, isSame } from './plain.js'
 import { type Outcome, sizeOf } from './replies.js'
@@ -44,15 +44,15 @@ export class State {
   readonly key: string
   readonly home: Home
   readonly entity: Entity = new EntityView(this)
-  /** Undefined while no method or hook runs. */
-  draft: Draft | undefined
+  /** The turn whose code runs or awaits. */
+  running: Turn | undefined
   /** Whether it takes no further changes. */
   isLost = false
   /** Why the signal has aborted. */
   ending: CloseReason | undefined
   readonly #instance: { lose(): void }
   #controller: AbortController | undefined
-  /** The state after the last turn, which may not be stored yet; undefined for the initial state. */
+  /** After the last turn; undefined for the initial state. */
   #latest: StoredState | undefined
   #bytes: Uint8Array
   #stored: Loaded
@@ -127,59 +127,34 @@ export class State {
     return this.#encode(this.home.host.definition.state(this.key))
   }
 
-  /** Converts a state of an earlier version, as a change of the running turn. */
-  async migrate(): Promise<void> {
-    const draft = this.draft as Draft
+  /** Converts a state of an earlier version, as a change of a turn. */
+  async migrate(turn: Turn): Promise<void> {
     const { version, migrate } = this.home.host.definition
     const from = this.#latest?.version ?? version
     if (from === version) return
     const value = await migrate?.(decodeValue(this.#bytes), from)
     if (value === undefined) throw new TelepathineError('ERR_VALUE', 'migrate must return the state, got undefined')
-    draft.copy = { value }
+    turn.copy = { value }
   }
 
-  /** Gives a turn its draft, which {@link State.apply} or {@link State.discard} ends. */
-  begin(turn: Turn): void {
-    this.draft = new Draft(turn, this.#bytes)
-  }
-
-  /**
-   * Begins to store the draft. If its state is refused, discards it and returns the failure.
-   *
-   * @throws TelepathineError `ERR_OPTION` after a stray change, and the draft must be discarded then
-   */
-  apply(): Reply | undefined {
-    const draft = this.draft as Draft
-    if (draft.isSpoiled) {
-      const what = `code outside the async context of the running method has changed the state of ${this.label}`
-      throw new TelepathineError('ERR_OPTION', `${what}, or read it while it could not be encoded: ${strayRemedy}`)
+  /** @throws TelepathineError `ERR_OPTION` if a callback has changed its copy, as that change would be lost */
+  checkStrayCopy({ strayCopy }: Turn): void {
+    if (strayCopy === undefined) return
+    if (!strayCopy.isWritten && this.#isUnchanged(strayCopy.value)) {
+      // only a warning, because a timer may read the state
+      if (!strayCopy.hasBlindSpot) return
+      const { definition, warn } = this.home.host
+      const what = `code outside the async context of a method of ${definition.name} got the state without its changes`
+      return warn(`${what}; a write that restores a Buffer or a length there is dropped`, strayRemedy)
     }
-    const failure = this.#store(draft)
-    if (failure !== undefined) {
-      this.discard()
-      return failure
-    }
-    this.draft = undefined
-    if (draft.events !== undefined) for (const { bytes } of draft.events) this.publish(bytes)
-    const { samples } = this.home.host
-    const source = draft.turn.isCall ? draft.turn.act : 'hook'
-    if (typeof draft.copy?.value === 'object' && !samples.has(source)) {
-      samples.set(source, { value: draft.copy.value, bytes: this.#bytes })
-    }
-    return undefined
+    const what = `a callback outside the async context of the running method has changed the state of ${this.label}`
+    throw new TelepathineError('ERR_OPTION', `${what}, so the call fails: ${strayRemedy}`)
   }
 
-  /** Drops the draft. Stray events may be a timer's, so they still leave, unless they could report a dropped change. */
-  discard(): void {
-    const draft = this.draft as Draft
-    this.draft = undefined
-    if (draft.strayEventBytes === 0 || !this.isValid()) return
-    if (!draft.isBlank) return this.home.endStreams(this.key)
-    for (const { bytes, isStray } of draft.events ?? []) if (isStray) this.publish(bytes)
-  }
-
-  #store({ copy, base, isDeleted, isKept = this.#latest?.isKept === true }: Draft): Reply | undefined {
+  /** Takes the changes and events of a turn, and begins to store them. Returns the failure if it refuses them. */
+  apply({ copy, initial, isKept = this.#latest?.isKept === true, events }: Turn): Reply | undefined {
     const { version } = this.home.host.definition
+    const base = initial ?? this.#bytes
     let bytes: Uint8Array
     try {
       const isKnown = copy === undefined || (base === this.#bytes && this.#isPlainly(copy.value))
@@ -191,7 +166,7 @@ export class State {
     }
     if (!this.isValid()) return this.lostReply()
     let state = this.#latest
-    if (isDeleted && bytes === base && !isKept) state = undefined
+    if (bytes === initial && !isKept) state = undefined
     else if (bytes !== this.#bytes || isKept !== (state?.isKept ?? false) || version !== (state?.version ?? version)) {
       state = { version, isKept, bytes }
     }
@@ -205,6 +180,7 @@ export class State {
       this.#latest = state
     }
     if (bytes !== this.#bytes) [this.#bytes, this.#plain, this.#reads] = [bytes, undefined, 0]
+    if (events !== undefined) for (const event of events) this.publish(event)
     return undefined
   }
 
@@ -272,6 +248,17 @@ export class State {
     return this.#plain !== undefined && isSame(this.#plain, value)
   }
 
+  /** Compares with a fresh copy, as decoding and encoding need not give the same bytes. */
+  #isUnchanged(value: unknown): boolean {
+    if (this.#isPlainly(value)) return true
+    const fresh = ownBytes(encodeValue(this.read(), Infinity))
+    try {
+      return this.#encode(value, fresh) === fresh
+    } catch {
+      return false
+    }
+  }
+
   /** Returns `known` if that has the same bytes. A copy has memory of its own, as a pooled one would hold its pool. */
   #encode(value: unknown, known?: Uint8Array): Uint8Array {
     // a state that was stored under a higher limit stays readable
@@ -289,7 +276,7 @@ function newCommit(): Commit {
   return { events: [], bytes: 0, done: deferred() }
 }
 
-/** The `entity` of methods and hooks. All turns share this object, because programs use it as the key of a WeakMap. */
+/** A state as methods and hooks see it. Code belongs to the running turn if it has that turn's async context. */
 class EntityView implements Entity {
   readonly #state: State
 
@@ -302,17 +289,18 @@ class EntityView implements Entity {
   }
 
   get state(): unknown {
-    const { draft } = this.#state
-    if (draft !== undefined && draft.turn === currentHandler()) {
-      return (draft.copy ??= { value: draft.isDeleted ? decodeValue(draft.base) : this.#state.read() }).value
-    }
-    const refuse = (): never => this.#refuse('change the state')
-    return draft === undefined ? frozen(this.#state.read(), refuse) : draft.snapshot(refuse)
+    const { running } = this.#state
+    if (running === undefined) return frozen(this.#state.read(), () => this.#outside('change the state'))
+    if (running.initial !== undefined) running.copy ??= { value: decodeValue(running.initial) }
+    if (running === currentHandler()) return (running.copy ??= { value: this.#state.read() }).value
+    running.strayCopy ??= new StrayCopy(this.#state.read())
+    if (running.copy !== undefined) running.strayCopy.watch(running.copy.value)
+    return running.strayCopy.value
   }
 
   set state(value: unknown) {
-    const draft = this.#ownDraft() ?? this.#refuse('change the state')
-    draft.copy = { value }
+    const turn = this.#turn() ?? this.#outside('change the state')
+    turn.copy = { value }
   }
 
   get signal(): AbortSignal {
@@ -324,55 +312,44 @@ class EntityView implements Entity {
   }
 
   get call(): EntityCall | undefined {
-    return this.#ownDraft()?.turn.call
+    return this.#turn()?.call
   }
 
   emit(event: unknown): void {
-    const { draft, home, key } = this.#state
-    // an event is sent as a byte string, whose header takes five bytes
-    const bytes = ownBytes(encodeValue(event, Math.min(eventBytesMax, home.host.maxPayloadBytes - 5)))
-    if (draft === undefined) {
+    // an event is sent as bytes, which take five more
+    const bytes = ownBytes(encodeValue(event, Math.min(eventBytesMax, this.#state.home.host.maxPayloadBytes - 5)))
+    const turn = this.#turn()
+    if (turn === undefined) {
       if (this.#state.isValid()) this.#state.publish(bytes)
       return
     }
-    const isStray = draft.turn !== currentHandler()
-    const total = (isStray ? draft.strayEventBytes : draft.eventBytes) + bytes.length
+    const total = turn.eventBytes + bytes.length
     if (total > eventBytesMax) {
-      if (isStray) {
-        // listeners learn of the gap, and must get no earlier event after that
-        draft.events = draft.events?.filter((each) => !each.isStray)
-        draft.strayEventBytes = 0
-        return home.endStreams(key)
-      }
       const message = `the events of one call must have at most ${eventBytesMax} bytes, got ${total}`
       throw new TelepathineError('ERR_TOO_LARGE', message)
     }
-    if (isStray) draft.strayEventBytes = total
-    else draft.eventBytes = total
-    ;(draft.events ??= []).push({ bytes, isStray })
+    turn.eventBytes = total
+    ;(turn.events ??= []).push(bytes)
   }
 
   keepOpen(isKept = true): void {
-    const draft = this.#ownDraft() ?? this.#refuse('call keepOpen()')
-    draft.isKept = checkFlag('the argument of keepOpen()', isKept)
+    const turn = this.#turn() ?? this.#outside('call keepOpen()')
+    turn.isKept = checkFlag('the argument of keepOpen()', isKept)
   }
 
   delete(): void {
-    const draft = this.#ownDraft() ?? this.#refuse('call delete()')
-    draft.base = this.#state.initial()
-    draft.isDeleted = true
-    draft.copy = undefined
-    draft.isKept = false
+    const turn = this.#turn() ?? this.#outside('call delete()')
+    turn.initial = this.#state.initial()
+    turn.copy = undefined
+    turn.isKept = false
   }
 
-  /** Undefined for stray code. */
-  #ownDraft(): Draft | undefined {
-    const { draft } = this.#state
-    return draft?.turn === currentHandler() ? draft : undefined
+  #turn(): Turn | undefined {
+    const { running } = this.#state
+    return running === currentHandler() ? running : undefined
   }
 
-  #refuse(what: string): never {
-    if (this.#state.draft !== undefined) this.#state.draft.isExposed = true
+  #outside(what: string): never {
     const rule = `only a running method or hook may ${what} of ${this.#state.label}`
     throw new TelepathineError('ERR_OPTION', `${rule}: ${strayRemedy}`)
   }

@@ -230,10 +230,7 @@ t.test('a callback that undoes a change of its method fails the call too', async
     ['list[0] = 2', 'list[0] = 1'],
     ['map.set(2, 2)', 'map.delete(2)'],
     ['map.get(1).n = 2', 'map.get(1).n = 1'],
-    ['bytes[0] = 0', 'bytes[0] = 97'],
     ['at.setUTCFullYear(2000)', 'at.setUTCFullYear(1970)'],
-    ['none.push(1)', 'none.length = 0'],
-    ['n = () => 1', 'n = 1'],
     ['at.setTime(9)', 'at.setTime(5)'],
   ]) {
     t.match(await cluster.failure(stub.run(`entity.state.${code}`, `entity.state.${own}`)), strayError, code)
@@ -241,85 +238,24 @@ t.test('a callback that undoes a change of its method fails the call too', async
   t.match(await cluster.failure(stub.run('delete entity.state.busy', 'entity.state.busy = true')), strayError)
 })
 
-t.test(
-  'a callback reads and clones the state with the changes of the method, and may change it if bound',
-  async (t) => {
-    const { cluster, stub } = await withCallback()
-    const own = 'entity.state.n++, entity.state.more = 1, entity.state.list.push(2)'
-    const read = 'structuredClone(entity.state); return entity.state'
-    t.strictSame(await cluster.until(stub.run(read, own)), { ...account(), n: 2, more: 1, list: [1, 2] })
-    t.equal(await cluster.until(stub.run('return ++entity.state.n', 'entity.state.n++', true)), 4)
-    t.match(await cluster.until(cluster.at(0).read('a')), { state: { n: 4, more: 1 } })
-    t.strictSame(await cluster.until(stub.run(read, 'entity.delete()')), account())
-  },
-)
-
-t.test('a change in a callback fails the call although many later callbacks only read', async (t) => {
-  const connection = new AsyncResource('connection')
-  const define = () =>
-    defineEntity('account', {
-      state: account,
-      methods: {
-        run(entity, writesAt: number) {
-          for (let n = 0; n < 100; n++) {
-            entity.state.n = n
-            connection.runInAsyncScope(() => entity.state.n === writesAt && entity.state.list.pop())
-          }
-        },
-      },
-    })
-  const cluster = await Cluster.of(define, { peers: 1 })
-  for (const at of [0, 90]) t.match(await cluster.failure(cluster.at(0).get('a').run(at)), strayError)
-  await cluster.until(cluster.at(0).get('a').run(-1))
-})
-
-t.test('the events of a callback wait for the write of its method, and keep their order', async (t) => {
+t.test('a callback reads and clones the state without the changes of the method, unless it is bound', async (t) => {
   const { cluster, stub } = await withCallback()
-  await cluster.until(stub.run('', 'entity.state.n++'))
-  const heard = await cluster.listen(0, 'a')
-  cluster.queue.setFaults({ latencyMs: [200, 200] })
-  const call = stub.run('entity.emit(2)', 'entity.state.n++, entity.emit(1)')
-  await cluster.sim.run(100)
-  t.strictSame(heard, [])
-  await cluster.until(call)
-  await cluster.sim.run(100)
-  t.strictSame(heard, [1, 2])
+  const own = 'entity.state.n++, entity.state.more = 1, entity.state.list.push(2), entity.state.map.get(1).n++'
+  t.strictSame(await cluster.until(stub.run('structuredClone(entity.state); return entity.state', own)), account())
+  t.equal(await cluster.until(stub.run('return ++entity.state.n', 'entity.state.n++', true)), 4)
+  t.match(await cluster.until(cluster.at(0).read('a')), { state: { n: 4, more: 1 } })
 })
 
-t.test('the events of a callback outlast a failed method only if no change is dropped', async (t) => {
+t.test('the host warns if a callback could have undone a change that no setter can watch', async (t) => {
   const { cluster, stub } = await withCallback()
-  const heard = await cluster.listen(0, 'a')
-  for (const [own, code, expected] of [
-    ['entity.emit(entity.state.n)', 'throw entity.state.n', 'tick'],
-    ['entity.state.n++', 'throw 1', 'missed'],
-    ['entity.delete()', 'throw 1', 'missed'],
-    ['entity.state.n = () => 1', '', 'missed'],
-    ['', 'entity.state.n++', 'missed'],
-    ['', 'entity.state = 1', 'missed'],
-  ]) {
-    await cluster.failure(stub.run(`entity.emit('tick'); ${code}`, own))
-    await cluster.sim.run(500)
-    t.strictSame(heard.splice(0), [expected], `${own}; ${code}`)
-  }
-})
-
-t.test('too many events of a callback are reported as missed, and fail no call', async (t) => {
-  const { cluster, stub } = await withCallback()
-  const heard = await cluster.listen(0, 'a')
-  await cluster.until(stub.run('for (let i = 0; i < 17; i++) entity.emit(Buffer.alloc(500_000))'))
-  await cluster.sim.run(500)
-  t.strictSame(heard, ['missed'])
-})
-
-t.test('the host warns of a change through a kept reference', async (t) => {
-  const cluster = await Cluster.of(box(), { peers: 1 })
   const causes: string[] = []
   portOf(cluster.members[0]!.peer).reporter.report = ({ cause }) => void causes.push(cause)
-  const stub = cluster.at(0).get('a')
-  await cluster.until(Promise.all([stub.set([1]), stub.keep(), stub.set(2)]))
-  await cluster.sim.run(31_000)
-  t.strictSame(causes, [])
-  ;(kept.pop()!.state.value as number[]).push(2)
-  await cluster.sim.run(31_000)
-  t.match(causes, [/state of box was changed after its method/])
+  for (const [own, code, count] of [
+    ['n++', 'n', 0],
+    ['bytes[0] = 0', 'bytes[0] = 97', 1],
+    ['none.push(1)', 'none.length = 0', 1],
+  ]) {
+    await cluster.until(stub.run(`entity.state.${code}`, `entity.state.${own}`))
+    t.equal(causes.splice(0).length, count, `${code}`)
+  }
 })
