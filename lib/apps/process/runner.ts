@@ -244,11 +244,11 @@ export class AppRunner {
   }
 
   /**
-   * Resolves when the process has read its tasks, or the app is down. The wait is limited, because only a
-   * task that is sent and cancelled shows that a process is stuck.
+   * Resolves to true when the process has read its tasks, or the app is down. Gives up with false, because only a task
+   * that is sent and cancelled shows that a process is stuck.
    */
-  async whenFree(): Promise<void> {
-    if (this.isAway) return
+  async whenFree(): Promise<boolean> {
+    if (this.isAway) return true
     const limit = new AbortController()
     const cancel = this.#clock.after(reactMs, () => limit.abort())
     // the tasks that wait for the process go before the ping
@@ -260,6 +260,7 @@ export class AppRunner {
     await this.#until(() => this.#isReady, limit.signal)
       .then(ping)
       .then(cancel, cancel)
+    return !limit.signal.aborted
   }
 
   #send(id: number, input: unknown, { streams, deadline }: TaskOptions): void {

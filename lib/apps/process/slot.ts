@@ -4,7 +4,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { JobCall } from '../../work/jobs/job-call.js'
 import type { Dispatcher, Handler, Withdraw } from '../../work/index.js'
 import { durableLaterTag, startingTag } from '../../work/routing/adverts.js'
-import { paced } from '../../work/server/pacer.js'
+import { withProbe } from '../../work/server/throttle.js'
 import { type AppCode, type Catalog, VersionMissing } from '../bundle/catalog.js'
 import { mayHold } from './addresses.js'
 import { Recovery } from './recovery.js'
@@ -347,8 +347,7 @@ export class Slot {
       const options = { streams, signal, deadline, emit: (value: unknown) => call.emit(value) }
       return this.#perform(input, options, call instanceof JobCall ? call.delivery.token : undefined)
     }
-    // with one task at a time, the process has no backlog
-    const served = concurrency === 1 ? handler : paced(handler, async () => this.#runner?.whenFree())
+    const served = withProbe(handler, async () => this.#runner?.whenFree() ?? true)
     this.#withdraw ??= work.serve(serviceOf(this.app), served, {
       concurrency,
       queue,

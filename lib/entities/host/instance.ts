@@ -4,7 +4,7 @@ import { sleep } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
 import { runHandler } from '../../work/server/handler.js'
-import { Shedder } from '../../work/server/shedder.js'
+import { hasExpired, Shedder } from '../../work/server/shedder.js'
 import type { Act } from '../definition.js'
 import { pauseMs } from '../pause.js'
 import type { Loaded } from '../store/store.js'
@@ -36,6 +36,7 @@ export class Instance implements Idler {
   #line: Map<Turn, Admit> | undefined
   /** By method, while its calls expire. */
   #shedders: Map<Turn['act'], Shedder> | undefined
+  #lastArrivalAt = -Infinity
   /** Undefined until the entity has opened. */
   #usedAt: number | undefined
   /** Ends the wait for the running turn. */
@@ -67,9 +68,10 @@ export class Instance implements Idler {
 
   /** Runs a turn after the earlier ones. Undefined means that it was not begun, because the shard closes. */
   call(turn: Turn): Outcome | Promise<Outcome | undefined> {
+    this.#lastArrivalAt = turn.service?.lastArrivalAt ?? this.#lastArrivalAt
     if (this.#holder !== undefined) return this.#refusal(turn) ?? this.#callInLine(turn)
     // it may have waited for a blocked event loop
-    if (this.#isHopeless(turn, turn.beganAt)) return this.#shed()
+    if (this.#mustShed(turn, turn.beganAt)) return this.#shed()
     this.#holder = turn
     return this.#take(turn)
   }
@@ -162,13 +164,16 @@ export class Instance implements Idler {
 
   #measure(turn: Turn): void {
     const how = turn.isAborted ? 'aborted' : turn.hasThrown ? 'threw' : 'returned'
-    const shedder = Shedder.after(this.#shedders?.get(turn.act), turn, how, this.#home.host.clock.now())
+    const { clock } = this.#home.host
+    const now = clock.now()
+    if (hasExpired(turn, how, now)) turn.service?.throttle.expired(turn, clock)
+    const shedder = Shedder.after(this.#shedders?.get(turn.act), turn, how, now)
     if (shedder === undefined) this.#shedders?.delete(turn.act)
     else (this.#shedders ??= new Map()).set(turn.act, shedder)
   }
 
-  #isHopeless(turn: Turn, now: number): boolean {
-    return this.#shedders?.get(turn.act)?.isHopeless(turn, now) === true
+  #mustShed(turn: Turn, now: number): boolean {
+    return this.#shedders?.get(turn.act)?.sheds(turn, this.#lastArrivalAt, now) === true
   }
 
   #shed(): Reply {
@@ -183,7 +188,7 @@ export class Instance implements Idler {
     if (this.#line !== undefined) {
       const now = clock.now()
       for (const [turn, admit] of this.#line) {
-        if (turn.dueAt > now && !this.#isHopeless(turn, now)) {
+        if (turn.dueAt > now && !this.#mustShed(turn, now)) {
           this.#holder = turn
           turn.beganAt = now
           return admit(true)
@@ -339,6 +344,26 @@ export class Instance implements Idler {
   // ---- the user's code
 
   #run(turn: Turn): Outcome | Promise<Outcome> {
+    // a nested call would wait for the place that its caller holds
+    const { service, chain } = turn
+    return service?.throttle.isOn === true && chain.length === 0
+      ? this.#runThrottled(turn, service)
+      : this.#runNow(turn)
+  }
+
+  /** Only the turn that holds a key enters the throttle, so the line of a busy key does not delay other keys. */
+  async #runThrottled(turn: Turn, service: NonNullable<Turn['service']>): Promise<Outcome> {
+    const { throttle } = service
+    await new Promise<void>((resolve) => throttle.enter(turn, (turn.onAbort = resolve)))
+    try {
+      const isStale = throttle.sheds(turn, service.lastArrivalAt, this.#home.host.clock.now())
+      return isStale ? this.#shed() : await this.#runNow(turn)
+    } finally {
+      throttle.leave(turn, turn.isFinished)
+    }
+  }
+
+  #runNow(turn: Turn): Outcome | Promise<Outcome> {
     if (turn.isAborted || this.#mustClose || this.#state?.isValid() !== true) return moved
     return this.#execute(turn, false)
   }

@@ -54,6 +54,7 @@ export class ActiveCalls {
   add(call: IncomingCall): boolean {
     if (!call.session.incoming.add(call)) return false
     call.service.calls.add(call)
+    call.service.lastArrivalAt = call.arrivedAt
     this.#deadlines.add(call)
     return true
   }
@@ -131,14 +132,18 @@ export class ActiveCalls {
     if (key !== undefined) service.idempotent.failed(key, call)
     if (state === 'waiting') service.slots.leave(call)
     if (state === 'waiting' || state === 'starting') this.#parts.counts.inflight--
+    service.throttle.leave(call, state === 'running')
     if (hasSlot) this.#parts.freeSlot(service, state === 'running' ? call.tookMs : undefined)
     if (call.isOver && service.calls.delete(call) && service.calls.size === 0) service.onEmpty()
   }
 
   /** Refuses a request that is about to begin, if it would only expire while it runs. Returns whether it has. */
   shed(call: IncomingCall, now: number): boolean {
-    const isHopeless = now >= call.dueAt || call.service.shedder?.isHopeless(call, now) === true
-    if (!isHopeless || call.isPush || call.isStream || call.hasFollowers) return false
+    const { sheds, shedder, throttle, lastArrivalAt } = call.service
+    if (call.isPush || call.isStream || call.hasFollowers) return false
+    const isStale =
+      shedder?.sheds(call, lastArrivalAt, now) === true || (sheds && throttle.sheds(call, lastArrivalAt, now))
+    if (now < call.dueAt && !isStale) return false
     this.#expire(call)
     return true
   }

@@ -17,7 +17,7 @@ import type { PushReports } from './push-reports.js'
 import { emitSource, type Source, sourceOf, warnOfLastChunk } from './sources.js'
 import { StartQueue } from './start-queue.js'
 import { JobTurn } from './service.js'
-import { Shedder } from './shedder.js'
+import { hasExpired, Shedder } from './shedder.js'
 import type { OutcomeCounts } from '../stats.js'
 import { callKind, ServeTrace } from '../tracing.js'
 import { isInvalidInput } from './validation.js'
@@ -45,13 +45,15 @@ export class HandlerRunner {
   constructor(parts: RunnerParts) {
     this.#parts = parts
     // The socket, the batch or the call that frees a slot belongs to another request.
-    this.#starts = new StartQueue(parts.port, (call, now) => outsideRequest(() => this.#runOrHold(call, now)))
+    this.#starts = new StartQueue(parts.port, (call, now) => outsideRequest(() => this.#run(call, now)))
   }
 
   /** Runs a call that has a slot, after those that got theirs before it. */
   start(call: IncomingCall): void {
     call.state = 'starting'
-    this.#starts.add(call)
+    const { throttle, sheds } = call.service
+    if (throttle.isOn && sheds) throttle.enter(call, () => this.#starts.add(call))
+    else this.#starts.add(call)
   }
 
   /** The handler waits until the posted messages have left. If it blocked, it would hold up the accept of its push. */
@@ -90,16 +92,6 @@ export class HandlerRunner {
     const next = slots.release(tookMs)
     if (next instanceof JobTurn) next.begin()
     else if (next !== undefined) this.start(next)
-  }
-
-  #runOrHold(call: IncomingCall, now: number): void {
-    const { pacer, shedder } = call.service
-    if (pacer === undefined || (shedder === undefined && !pacer.isHolding)) return this.#run(call, now)
-    const { clock } = this.#parts.port
-    pacer.add(() => {
-      this.#run(call, clock.now())
-      return call.hasBegun ? call.dueAt - call.arrivedAt : undefined
-    }, clock)
   }
 
   #run(call: IncomingCall, now: number): void {
@@ -218,7 +210,9 @@ export class HandlerRunner {
     // a stream may be meant to last until its deadline
     if (service.sheds && !call.isStream) {
       const how = call.isOver ? 'aborted' : code === undefined ? 'returned' : 'threw'
-      service.shedder = Shedder.after(service.shedder, call, how, call.beganAt + call.tookMs)
+      const now = call.beganAt + call.tookMs
+      service.shedder = Shedder.after(service.shedder, call, how, now)
+      if (service.shedder !== undefined && hasExpired(call, how, now)) service.throttle.expired(call, port.clock)
     }
     call.trace?.ended(thrown)
     if (code === undefined) return

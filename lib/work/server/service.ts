@@ -4,7 +4,7 @@ import { StatsWindow } from '../stats.js'
 import type { Handler, ServeOptions } from '../types.js'
 import { validated } from './validation.js'
 import { AdmissionQueue } from './admission.js'
-import { Pacer } from './pacer.js'
+import { Throttle } from './throttle.js'
 import type { Shedder } from './shedder.js'
 import type { Filled } from '../../common/options.js'
 import { type Indexed, UnorderedList } from './unordered-list.js'
@@ -22,10 +22,11 @@ export class Service<C extends Indexed = Indexed> {
   readonly settings: ServiceSettings
   /** Shared by calls and durable jobs. */
   readonly slots: AdmissionQueue<C | JobTurn>
-  /** False if its handler sheds calls by itself. */
+  /** False if its handler sheds and throttles calls by itself. */
   sheds = true
   shedder: Shedder | undefined
-  readonly pacer: Pacer | undefined
+  lastArrivalAt = -Infinity
+  readonly throttle: Throttle
   readonly idempotent = new IdempotencyCache<C>()
   readonly stats = new StatsWindow()
   /** Calls that are not over, or whose handlers still run. Bounded by concurrency, queue and the sessions. */
@@ -43,8 +44,8 @@ export class Service<C extends Indexed = Indexed> {
     this.name = name
     this.handler = settings.input === undefined ? handler : validated(name, settings.input, handler)
     this.settings = settings
-    this.pacer = Pacer.of(handler)
     this.slots = new AdmissionQueue(settings.concurrency, settings.queue)
+    this.throttle = new Throttle(handler)
   }
 
   /** What the peer advertises of the service. */

@@ -6,23 +6,38 @@ export interface CallTimes {
   readonly dueAt: number
 }
 
-/** Of a call's timeout: a shorter wait is none, and a failure so near the deadline is an expiry that came early. */
+type Ending = 'returned' | 'threw' | 'aborted'
+
+/** Times that differ by less than this share of a call's timeout count as equal. */
 const smallShare = 0.05
 /** A call needs this much more time than an expired one ran. */
 const margin = 1.25
+
+/** A failure just before the deadline counts too: the caller's timer, or that of a nested call, may fire first. */
+export function hasExpired({ arrivedAt, dueAt }: CallTimes, how: Ending, now: number): boolean {
+  return now >= dueAt - (how === 'returned' || dueAt === Infinity ? 0 : (dueAt - arrivedAt) * smallShare)
+}
+
+/** A call is shed only to make room for a fresh one. A burst without calls behind it ends by itself, and may finish. */
+export function makesRoom({ arrivedAt, dueAt }: CallTimes, lastArrivalAt: number, now: number): boolean {
+  const timeoutMs = dueAt - arrivedAt
+  return lastArrivalAt - arrivedAt > timeoutMs * smallShare && now - lastArrivalAt < timeoutMs / 2
+}
 
 /**
  * Decides which calls of a backlog have too little time left to begin. Without that, each call begins just before its
  * deadline and its work is dropped, so the backlog never ends. It looks only at times, so the backlog may be in any
  * queue, also in that of a blocked event loop.
  *
- * One call that expires proves nothing about the others. So shedding begins when a call that began after that expires
- * too, and none has ended in time meanwhile. A call must then have half of that call's timeout left, which also covers
- * waits that this peer cannot see. Each further expiry halves the wait that is allowed.
+ * Shedding begins when two calls have expired in a row, and the next has hardly more time than the second one ran. A
+ * call must then have half of the timeout left, which also covers waits that this peer cannot see. Each further expiry
+ * halves the wait that is allowed.
  */
 export class Shedder {
   /** The time that a call must have left after a wait. */
   #needMs = 0
+  /** A call with more time left than this does not set off the shedding. Infinity once a call has been shed. */
+  #doubtMs = 0
   #expiredAt: number
   /** Of the last call that has expired. */
   #timeoutMs = 0
@@ -31,26 +46,21 @@ export class Shedder {
    * The code of a call has ended. Returns the shedder for the next calls: none before the first expiry, and none once
    * the backlog has ended.
    */
-  static after(
-    shedder: Shedder | undefined,
-    call: CallTimes,
-    how: 'returned' | 'threw' | 'aborted',
-    now: number,
-  ): Shedder | undefined {
-    const timeoutMs = call.dueAt - call.arrivedAt
-    const earlyMs = how === 'returned' || timeoutMs === Infinity ? 0 : timeoutMs * smallShare
-    if (now >= call.dueAt - earlyMs) return shedder === undefined ? new Shedder(now) : shedder.#expired(call, now)
+  static after(shedder: Shedder | undefined, call: CallTimes, how: Ending, now: number): Shedder | undefined {
+    if (hasExpired(call, how, now)) return shedder === undefined ? new Shedder(now) : shedder.#expired(call, now)
     if (shedder === undefined || how === 'aborted') return shedder
     const hasWaited = call.beganAt - call.arrivedAt > shedder.#timeoutMs * smallShare
-    return shedder.#needMs > 0 && hasWaited ? shedder : undefined
+    return shedder.#doubtMs === Infinity && hasWaited ? shedder : undefined
   }
 
   private constructor(now: number) {
     this.#expiredAt = now
   }
 
-  isHopeless({ arrivedAt, dueAt }: CallTimes, now: number): boolean {
-    return dueAt - now < this.#needMs && now - arrivedAt > (dueAt - arrivedAt) * smallShare
+  sheds(call: CallTimes, lastArrivalAt: number, now: number): boolean {
+    if (call.dueAt - now >= Math.min(this.#needMs, this.#doubtMs) || !makesRoom(call, lastArrivalAt, now)) return false
+    this.#doubtMs = Infinity
+    return true
   }
 
   #expired({ arrivedAt, beganAt, dueAt }: CallTimes, now: number): this {
@@ -59,6 +69,7 @@ export class Shedder {
     const [timeoutMs, ampleMs] = [dueAt - arrivedAt, (now - beganAt) * margin]
     // a call that hangs for all its time shows nothing about the time that others need
     this.#needMs = Math.max(this.#needMs, (this.#needMs + timeoutMs) / 2, ampleMs < timeoutMs ? ampleMs : 0)
+    this.#doubtMs = Math.max(this.#doubtMs, ampleMs)
     this.#timeoutMs = timeoutMs
     this.#expiredAt = now
     return this

@@ -1,4 +1,5 @@
 import t from 'tap'
+import { outsideRequest } from '../../../lib/common/async/context.js'
 import { defineEntity, Entities, type Entity } from '../../../lib/entities/index.js'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
@@ -79,6 +80,22 @@ t.test('two calls that hang cost no call that has most of its time left', async 
   t.equal(successes([...calls, ...(await load(1, 100))]), 101)
 })
 
+for (const [hangsAt, burstAt, count, later] of [
+  [600, 100, 50, 0],
+  [10, 300, 100, 20],
+  [600, 900, 700, 20],
+] as const) {
+  t.test(`a burst of ${count} behind two calls that hang finishes whole, with ${later} calls after it`, async (t) => {
+    const { crew, call, load } = await worker(1, true, (ms) => ms)
+    await load(1, hangsAt, 90_000)
+    await load(1, burstAt, 90_000)
+    const burst = Array.from({ length: count }, () => call(1))
+    await load(later, 50, 1)
+    await crew.sim.run(1_000)
+    t.equal(successes(burst), count)
+  })
+}
+
 t.test('a call with more time than the expired ones ever had is not shed', async (t) => {
   const { crew, call, load } = await worker(1, false, (ms) => ms)
   await load(100, 25, 1_100)
@@ -92,10 +109,12 @@ long('a backlog behind code that blocks the event loop is shed, for a service an
   t.teardown(() => peer.stop())
   const work = new Dispatcher(peer, { queue: await openQueue('memory:') })
   let runs = 0
+  let callAnew = (): void => undefined
   const block = (ms: number, deadline?: number): void => {
     if (deadline !== undefined) runs++
     const waitMs = deadline === undefined ? ms : deadline + 2 - Date.now()
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Math.max(0, waitMs))
+    if (deadline !== undefined) callAnew()
   }
   work.serve('block', (ms: number, call) => block(ms, call.deadline), { concurrency: 100 })
   const methods = { block: ({ call }: Entity, ms: number) => block(ms, call?.deadline) }
@@ -104,6 +123,8 @@ long('a backlog behind code that blocks the event loop is shed, for a service an
   for (const call of [viaService, (timeout: number, ms = 0) => entities.get('a', { timeout }).block(ms)]) {
     await call(0)
     runs = 0
+    // a backlog is shed only for fresh calls
+    callAnew = () => void outsideRequest(() => call(0))
     // the first call makes the others wait in the queue of starts; each of those blocks until its deadline
     await Promise.allSettled([call(0, 110), ...Array.from({ length: 6 }, (_, at) => call(2_000 + 150 * at))])
     await call(0)

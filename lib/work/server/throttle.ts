@@ -1,0 +1,154 @@
+import { outsideRequest } from '../../common/async/context.js'
+import { deferred, within } from '../../common/async/wait.js'
+import type { Clock } from '../../common/time/clock.js'
+import type { Handler } from '../types.js'
+import { type CallTimes, makesRoom } from './shedder.js'
+
+/** Resolves to true once the event loop that runs the handlers has turned, and to false if it gives up waiting. */
+export type Probe = () => Promise<boolean>
+
+/** Shares of the timeout: the lag that counts as blocked, and the lag that the running calls may cause. */
+const blockedShare = 1 / 8
+const lagShareMax = 1 / 4
+/** Shares of the timeout: the time between two probes, and between two changes of the limit. */
+const probeShare = 1 / 16
+const roundShare = 1 / 2
+/** The share of its timeout for which a call may wait. It needs the rest for the lag before and after that wait. */
+const waitShare = 1 / 3
+/** A healthy process has turns of some milliseconds, so one impatient caller must not set the bar lower. */
+const timeoutMsMin = 200
+
+const probes = new WeakMap<Handler, Probe>()
+
+/** Marks a handler that passes its calls to another process. */
+export function withProbe(handler: Handler, probe: Probe): Handler {
+  probes.set(handler, probe)
+  return handler
+}
+
+/**
+ * Begins fewer calls at a time while calls expire in a blocked process. Calls that have begun cannot be shed: they
+ * would use up the process after their deadlines, and retries would keep that going. The backlog waits here instead.
+ *
+ * The limit follows the lag of the event loop, not the duration of calls. So handlers that only wait are not limited.
+ */
+export class Throttle {
+  /** Whether calls must {@link enter} before they begin. */
+  isOn = false
+  readonly #probe: Probe | undefined
+  /** The functions that begin the waiting calls, oldest first. */
+  readonly #waiting = new Map<CallTimes, () => void>()
+  readonly #running = new Set<CallTimes>()
+  #limit = 0
+  #isFilling = false
+  #onFinished: (() => void) | undefined
+  /** Whether a probe has shown that the process is blocked. */
+  #isBlocked = false
+  /** Of the latest call that has one. */
+  #timeoutMs = timeoutMsMin
+  #retriesEndAt = -Infinity
+
+  constructor(handler: Handler) {
+    this.#probe = probes.get(handler)
+  }
+
+  /** A running call has expired. */
+  expired(call: CallTimes, clock: Clock): void {
+    this.#noteTimeout(call)
+    if (!this.isOn) void outsideRequest(() => this.#regulate(clock))
+  }
+
+  enter(call: CallTimes, begin: () => void): void {
+    this.#noteTimeout(call)
+    this.#waiting.set(call, begin)
+    this.#fill()
+  }
+
+  /** A call has ended, whether or not it has entered. */
+  leave(call: CallTimes, hasRun: boolean): void {
+    if (!this.isOn || this.#waiting.delete(call) || !this.#running.delete(call)) return
+    if (hasRun) this.#onFinished?.()
+    else this.#fill()
+  }
+
+  /** A blocked process reads its calls late. Their callers give up first, so a `Shedder` may see no expiry. */
+  sheds(call: CallTimes, lastArrivalAt: number, now: number): boolean {
+    if (!this.#isBlocked || now - call.arrivedAt <= (call.dueAt - call.arrivedAt) * waitShare) return false
+    if (!makesRoom(call, lastArrivalAt, now)) return false
+    this.#retriesEndAt = call.dueAt
+    return true
+  }
+
+  /** Shedding empties the queue for a moment, but the retries are on their way. */
+  #hasBacklog(now: number): boolean {
+    return this.#waiting.size > 0 || now < this.#retriesEndAt
+  }
+
+  #fill(): void {
+    if (this.#isFilling) return
+    this.#isFilling = true
+    for (const [call, begin] of this.#waiting) {
+      if (this.#running.size >= Math.floor(this.#limit)) break
+      this.#waiting.delete(call)
+      this.#running.add(call)
+      begin()
+    }
+    this.#isFilling = false
+  }
+
+  #noteTimeout({ arrivedAt, dueAt }: CallTimes): void {
+    if (dueAt !== Infinity) this.#timeoutMs = Math.max(dueAt - arrivedAt, timeoutMsMin)
+  }
+
+  async #regulate(clock: Clock): Promise<void> {
+    this.isOn = true
+    this.#limit = 1
+    /** The shortest lag. Other work of the process causes it, and a lower limit would only starve the calls. */
+    let baseMs = await this.#lagSince(clock.now(), clock)
+    this.#isBlocked = baseMs > this.#timeoutMs * blockedShare
+    while (this.#isBlocked) {
+      const lagMs = await this.#round(clock)
+      if (lagMs === undefined) break
+      baseMs = Math.min(baseMs, lagMs)
+      const room = lagMs === Infinity ? 0 : (baseMs + this.#timeoutMs * lagShareMax) / lagMs
+      if (room > 1 && !this.#hasBacklog(clock.now())) break
+      this.#limit = Math.max(1, this.#limit / 2, this.#limit * Math.min(room, 2))
+    }
+    this.#isBlocked = false
+    this.#onFinished = undefined
+    this.#limit = Infinity
+    this.#fill()
+    this.#running.clear()
+    this.isOn = false
+  }
+
+  /**
+   * Waits until as many calls have ended as may run, and returns the longest lag. Returns undefined if the limit is
+   * useless: the process is free, and either no call waits or none ends.
+   */
+  async #round(clock: Clock): Promise<number | undefined> {
+    const endsAt = clock.now() + this.#timeoutMs * roundShare
+    const probeMs = this.#timeoutMs * probeShare
+    const served = deferred()
+    let [finished, lagMs] = [0, 0]
+    this.#onFinished = () => {
+      if (++finished >= Math.floor(this.#limit)) served.resolve()
+      // a chain of calls within one turn would block the process at any limit
+      clock.soon(() => this.#fill())
+    }
+    this.#fill()
+    for (;;) {
+      const dueAt = clock.now() + probeMs
+      await within(clock, probeMs, served.promise)
+      lagMs = Math.max(lagMs, await this.#lagSince(Math.min(dueAt, clock.now()), clock))
+      const isOver = finished >= Math.floor(this.#limit) || clock.now() >= endsAt
+      if (lagMs < probeMs && (!this.#hasBacklog(clock.now()) || (isOver && finished === 0))) return undefined
+      if (isOver) return lagMs
+    }
+  }
+
+  async #lagSince(since: number, clock: Clock): Promise<number> {
+    const hasTurned = await (this.#probe?.() ?? new Promise((resolve) => clock.soon(() => resolve(true))))
+    return hasTurned ? clock.now() - since : Infinity
+  }
+}

@@ -1,0 +1,142 @@
+import t from 'tap'
+import { defineEntity, Entities } from '../../../lib/entities/index.js'
+import { withProbe } from '../../../lib/work/server/throttle.js'
+import { Crew } from '../fixtures/crew.js'
+
+/** A service whose process reads one message at a time, and runs cancelled tasks too. A probe takes it `probeMs`. */
+async function blocking(probeMs: number, awaitMs = 0) {
+  const crew = await Crew.of(2)
+  const ran = new Set<number>()
+  let pipe: Promise<unknown> = Promise.resolve()
+  const send = (ms: number) => (pipe = pipe.then(() => crew.sleep(1, ms)))
+  const handler = ([id, ms]: [number, number], { signal }: { signal: AbortSignal }) => {
+    ran.add(id)
+    return Promise.race([
+      awaitMs === 0 ? send(ms) : crew.sleep(1, awaitMs).then(() => send(ms)),
+      new Promise((resolve) => signal.addEventListener('abort', resolve)),
+    ])
+  }
+  crew.work(1).serve(
+    'work',
+    withProbe(handler, () => send(probeMs).then(() => true)),
+    { concurrency: 32 },
+  )
+  await crew.sim.run(100)
+  let ids = 0
+  const notBegun: number[] = []
+  const request = async (ms: number): Promise<unknown> => {
+    const id = ids++
+    return crew
+      .work(0)
+      .request('work', [id, ms], { timeout: 1_000 })
+      .catch((error: { maybeExecuted: boolean }) => {
+        if (!error.maybeExecuted) notBegun.push(id)
+        throw error
+      })
+  }
+  /** Each call is retried once. */
+  const load = async (count: number, everyMs: number, ms: number) => {
+    const calls = []
+    for (let i = 0; i < count; i++, await crew.sim.run(everyMs)) {
+      calls.push(crew.watch(request(ms).catch(() => request(ms))))
+    }
+    return calls
+  }
+  return { crew, load, ran, notBegun }
+}
+
+for (const [probeMs, usualMs] of [
+  [1, 60],
+  [300, 10],
+] as const) {
+  t.test(`the backlog of a blocked process is shed as not begun, and ends (a probe takes ${probeMs} ms)`, async (t) => {
+    const { crew, load, ran, notBegun } = await blocking(probeMs)
+    await load(10, 100, 400)
+    await load(100, 100, usualMs)
+    const after = await load(30, 100, usualMs)
+    await crew.sim.run(2_000)
+    t.equal(after.filter(({ isSettled, error }) => isSettled && !error).length, 30)
+    t.ok(notBegun.length > 0 && !notBegun.some((id) => ran.has(id)))
+  })
+}
+
+t.test(
+  'a process with four times its load keeps finishing calls, so retries cannot keep an overload going',
+  async (t) => {
+    const { crew, load } = await blocking(1)
+    await load(150, 100, 200)
+    const calls = await load(100, 100, 200)
+    await crew.sim.run(2_000)
+    const done = calls.filter(({ isSettled, error }) => isSettled && !error).length
+    t.ok(done >= 45, `${done} of a possible 50`)
+  },
+)
+
+for (const awaitMs of [5, 200]) {
+  t.test(`an overload ends although each task awaits for ${awaitMs} ms before it blocks`, async (t) => {
+    const { crew, load } = await blocking(1, awaitMs)
+    await load(10, 100, 400)
+    await load(100, 100, 60)
+    const after = await load(30, 100, 60)
+    await crew.sim.run(2_000)
+    t.equal(after.filter(({ isSettled, error }) => isSettled && !error).length, 30)
+  })
+}
+
+t.test('handlers that only wait keep their concurrency while all their calls expire', async (t) => {
+  const crew = await Crew.of(2)
+  let begun = 0
+  crew.work(1).serve('poll', () => (begun++, crew.sleep(1, 1_500)))
+  await crew.sim.run(100)
+  const behind = []
+  for (let sent = 1; sent <= 200; sent++) {
+    crew.watch(crew.work(0).request('poll', null, { timeout: 1_000 }))
+    await crew.sim.run(25)
+    behind.push(sent - begun)
+  }
+  t.equal(Math.max(...behind), 0)
+})
+
+t.test('a burst after an expired call begins whole, and in order', async (t) => {
+  const { crew, load, ran } = await blocking(20)
+  crew.watch(crew.work(0).request('work', [-1, 200], { timeout: 100 }))
+  await crew.sim.run(500)
+  const burst = await load(100, 0, 5)
+  await crew.sim.run(1_000)
+  t.equal(burst.filter(({ isSettled, error }) => isSettled && !error).length, 100)
+  t.strictSame([...ran], [-1, ...burst.keys()])
+})
+
+for (const kind of ['a service', 'many keys of an entity']) {
+  t.test(`retries do not keep up the overload of ${kind} whose code awaits and then blocks its peer`, async (t) => {
+    const crew = await Crew.of(2)
+    let blockMs = 0
+    const compute = async (): Promise<void> => {
+      await crew.sleep(1, 5)
+      if (blockMs > 0) crew.sim.pause(1, blockMs)
+    }
+    const type = defineEntity('key', { methods: { compute } })
+    const [entities] = [0, 1].map((at) => new Entities(crew.work(at), type, { host: at === 1 }))
+    crew.work(1).serve('compute', compute)
+    await crew.sim.run(6_000)
+    const call = (at: number) =>
+      kind === 'a service'
+        ? crew.work(0).request('compute', null, { timeout: 1_000 })
+        : entities.get(`${at % 60}`, { timeout: 1_000 }).compute()
+    const load = async (count: number, ms: number) => {
+      blockMs = ms
+      const calls = []
+      for (let i = 0; i < count; i++, await crew.sim.run(50)) {
+        const retry = () => call(i)
+        calls.push(crew.watch(call(i).catch(retry).catch(retry)))
+      }
+      return calls
+    }
+    await load(60, 0)
+    await load(60, 200)
+    await load(160, 30)
+    const after = await load(40, 30)
+    await crew.sim.run(3_000)
+    t.equal(after.filter(({ isSettled, error, tookMs }) => isSettled && !error && tookMs < 1_000).length, 40)
+  })
+}
