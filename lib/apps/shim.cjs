@@ -28,8 +28,6 @@ const { Worker } = require('node:worker_threads')
 
 /** An app that takes no tasks counts as started after this time. */
 const settleMs = 1_000
-/** Time for a module to add a listener before its anonymous export gets the tasks. */
-const listenMs = 5_000
 /** Time for the app to end after its peer has closed the channel, or has died. */
 const endMs = 2_000
 /** Values that a generator may be ahead of its caller. */
@@ -47,7 +45,7 @@ const sendRaw = /** @type {(...values: any[]) => boolean} */ (process.send?.bind
 /** @type {AsyncLocalStorage<{ task: Task | undefined, channel?: Channel } | undefined>} */
 const current = new AsyncLocalStorage()
 const emit = process.emit
-/** The exported function while it gets the tasks. @type {{ run: Function, isCertain: boolean } | undefined} */
+/** The exported function, once it is known to be the handler. @type {Function | undefined} */
 let handler
 /** The uncaught error that was reported last. @type {unknown} */
 let reported
@@ -81,9 +79,7 @@ function install() {
 function startUp() {
   let hasLoaded = false
   const serveListener = (until = performance.now() + topLevelMs) => {
-    if (handler?.isCertain || !isListening()) return
-    if (handler) post('listened')
-    handler = undefined
+    if (handler || !isListening()) return
     hasListened = true
     // if only stdout, stderr and the IPC channel are open, the module awaits a message and must get one
     const isEarly = !hasLoaded && activeResources().some((type, index) => type !== 'PipeWrap' || index >= 3)
@@ -111,47 +107,36 @@ function startUp() {
 }
 
 /**
- * A program can export a function for another purpose, and listen at any later time. The export is certainly the handler
- * if the module declares that, or if the process would end without a listener. While a socket or timer stays open, only
- * an anonymous `default` is presumed to be the handler: a program calls its own functions by name or `module.exports`.
- *
- * @param {any} exported
+ * A program can export a function for another purpose, and listen at any later time. So the export is the handler only
+ * if the module declares that, or if no listener can come because the process would end. @param {any} exported
  */
 function serveExport(exported) {
   const run = [exported, exported?.default].find((each) => typeof each === 'function')
   // only a class has a prototype that cannot be replaced
   if (!run || Reflect.getOwnPropertyDescriptor(run, 'prototype')?.writable === false) return
-  const serve = (/** @type {boolean} */ isCertain) => {
-    handler = { run, isCertain }
-    if (isCertain) process.channel?.ref()
-    post('ready')
-  }
-  if (exported.telepathine === 'handler') return serve(true)
-  // compilers call an anonymous export `default_1`, `_default` or `file_default`
-  const isAnonymous = run.length <= 2 && /^$|(^|_)default(_1)?$/.test(run.name)
-  const mayServe = () => !hasListened && !isListening() && !process.exitCode
-  const presume = () => !handler && mayServe() && serve(false)
-  if (isAnonymous && run === exported.default) setTimeout(presume, listenMs).unref()
+  const serve = () => ((handler = run), process.channel?.ref(), post('ready'))
+  if (exported.telepathine === 'handler') serve()
   else post('exported')
   // a program whose start-up has failed ends too: its Express app or its `main` must not get the tasks
-  if (run.length > 2 || (run.length === 0 && !isAnonymous && !/handle/i.test(run.name))) return
+  if (handler || run.length > 2 || (run.length === 0 && !/^$|default|handle/i.test(run.name))) return
   // the app's own listener for this event may begin further work, so only the second event counts
-  process.once('beforeExit', () => setImmediate(() => process.once('beforeExit', () => mayServe() && serve(true))))
+  const serveIfIdle = (/** @type {number} */ code) => code === 0 && !hasListened && !isListening() && serve()
+  process.once('beforeExit', () => setImmediate(() => process.once('beforeExit', serveIfIdle)))
 }
 
 /** @param {Order} order */
 function receive(order) {
   const { $telepathine: kind, id } = order
-  if (kind === 'task') return handler ? isStopped() || call(handler.run, order) : deliver(order)
+  if (kind === 'task') return handler ? isStopped() || call(handler, order) : deliver(order)
   if (kind === 'flush') return post('flushed')
   // a task that computes after an `await` comes first
   if (kind === 'ping') return setImmediate(post, 'pong')
   if (kind === 'sources') return post('sources', { files: hasThreads ? undefined : loadedFiles() })
-  if (!calls.has(id)) return kind === 'more' || cancel(id, kind === 'forget')
+  if (!handler) return cancel(id, kind === 'forget')
   if (kind !== 'more') calls.get(id)?.gone.abort()
   calls.get(id)?.more()
   // with one task at a time, the next one waits until the handler has returned
-  return kind === 'more' || isSerial || post('dropped', { id })
+  return kind === 'more' || (isSerial && calls.has(id)) || post('dropped', { id })
 }
 
 // ---- An exported handler: the answer is its return value.

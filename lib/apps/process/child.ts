@@ -48,8 +48,6 @@ export type ChildMessage =
   | { readonly $telepathine: 'loading' }
   /** The app has loaded, but may take no tasks. */
   | { readonly $telepathine: 'started' }
-  /** The app has added a listener after its export was presumed to be the handler. */
-  | { readonly $telepathine: 'listened' }
   /** The app exports a function, and does not declare it as its handler. */
   | { readonly $telepathine: 'exported' }
   /** The app takes tasks. `isEarly`: its module has not finished. */

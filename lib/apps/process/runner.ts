@@ -362,8 +362,6 @@ export class AppRunner {
       case 'exported':
         this.#hasExport = true
         return
-      case 'listened':
-        return this.#hint('its exported function got the tasks until it listened: to prevent that, name the function')
       case 'started':
         this.#isEndless = false
         if (this.notice !== undefined) this.#hint(this.notice)

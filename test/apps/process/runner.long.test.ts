@@ -107,30 +107,7 @@ t.test('a program that has listened once ends, and its export gets no task', asy
   t.equal(await ask(0), 'listener')
 })
 
-t.test('an anonymous export serves beside an open socket, and beyond its end', async (t) => {
-  const program = `import { createServer } from 'node:net'
-    const server = createServer().listen(0, '127.0.0.1')
-    export default async (input, { signal }) => (server.close(), process.pid)`
-  const { ask, runner, printed } = await running(t, program, {}, 'w.mjs')
-  const { pid } = runner
-  t.strictSame([await ask(0), await ask(0), await ask(0), printed], [pid, pid, pid, []])
-})
-
-t.test('a late listener takes over from an anonymous export, whose running task can be cancelled', async (t) => {
-  const program = `setInterval(() => {}, 1000)
-    exports.default = (input, { signal }) =>
-      new Promise(() => (${listen}, signal.onabort = () => console.log('aborted')))`
-  const { ask, printed } = await running(t, program)
-  const gone = new AbortController()
-  void ask(0, { signal: gone.signal })
-  await until(() => printed.length === 1)
-  t.equal(await ask(0), 'listener')
-  gone.abort()
-  await until(() => printed.length === 2)
-  t.match(printed, [/name the function/, 'aborted'])
-})
-
-t.test('a named export beside an open handle gets no tasks, and a notice names the declaration', async (t) => {
+t.test('an export beside an open handle gets no tasks, and a notice names the declaration', async (t) => {
   const { runner, printed } = await running(t, `setInterval(() => {}, 1000); exports.default = function work(n) {}`)
   t.notOk(runner.takesTasks)
   t.match([runner.notice, ...printed], [/telepathine = 'handler'/, /telepathine = 'handler'/])
