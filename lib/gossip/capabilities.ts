@@ -31,7 +31,10 @@ const additions: readonly string[] = [
   'loads',
 ]
 
-/** What a peer accepts. One with the addition `omissions` announces those that differ from these, as `name=bytes`. */
+/**
+ * The sizes that a peer accepts. A peer with the addition `omissions` announces each limit that differs from its
+ * default, as `name=bytes`.
+ */
 export interface AnnouncedLimits {
   readonly maxKeyBytes: number
   readonly maxValueBytes: number

@@ -1,4 +1,4 @@
-/** Builds the components of a running peer, each after those that it uses. Each start makes new ones. */
+/** Builds the components of a running peer, in the order of their dependencies. Each start builds them anew. */
 import type { Random } from '../common/pure/random.js'
 import type { GossipConfig } from './config.js'
 import type { EffectQueue } from './effect-queue.js'
@@ -99,7 +99,7 @@ export function assemble(core: Core, incarnation: number, now: number): Componen
     announce,
   })
 
-  // The one circle: joining and digests use the tables, and these report their progress to both.
+  // The only circular dependency: joining and digests use the tables, which report their progress to both.
   const tables: Replication = new Replication(
     {
       config,

@@ -62,7 +62,7 @@ export class Gossip {
   readonly config: GossipConfig
   /** The shared tables. They survive `leave` and `start`. */
   readonly tables: TableStore
-  /** Beginnings of the keys and events that layers of the library write through the public methods. */
+  /** Prefixes of the keys and events that layers of the library write through the public methods. */
   readonly layerPrefixes = new Set<string>()
   readonly #records: LogRecords
   readonly #random: Random
@@ -84,7 +84,7 @@ export class Gossip {
   #leftAt = Infinity
   /** Version of the user's last write in the own log; 0: there is none. */
   #writtenVersion = 0
-  /** The program's last write of any kind, while no peer is known to have got it. */
+  /** The program's last write of any kind, until another peer is known to have received it. */
   #lastWrite: { version: number; at: number } | undefined
   #startedAt = 0
   /** Whether the own log has grown since the last tick. */
@@ -97,7 +97,7 @@ export class Gossip {
   #preparedIncarnation: number | undefined
   /** Unix time at which the certificates were last replaced. */
   #rekeyedAt = 0
-  /** Time of the latest call, for notices made on the way. */
+  /** The time of the latest call, for callbacks that are not passed the time. */
   #now = 0
 
   /**
@@ -221,7 +221,7 @@ export class Gossip {
     return this.#own.restart(this.config, former && encodeFormer(former), this.#now)
   }
 
-  /** Begins a new incarnation while the peer runs. That is one step, as any message may ask for the own log. */
+  /** Begins a new incarnation while the peer runs. It is not sliced, because any message may ask for the own log. */
   #replaceIncarnation({ mesh }: Components, atLeast: number, events: EventPolicy): void {
     // Verifiers read the incarnation as a time, and refuse a certificate that was issued long after it.
     const incarnation = Math.max(atLeast, this.#rekeyedAt)
@@ -293,13 +293,13 @@ export class Gossip {
     return this.#running?.seeds.addresses()
   }
 
-  /** A member that leaves at the same time confirms nothing any more. */
+  /** A member that left after the write counts as a receiver, because a leaving member sends no confirmation. */
   #gotLastWrite({ contact, state }: Member): boolean {
     const { version = 0, at = 0 } = this.#lastWrite ?? {}
     return contact.heldVersion >= version || (state === 'left' && contact.stoppedAt >= at)
   }
 
-  /** An event has reached no handler, because the peer stops. If it starts again in time, it hears the event then. */
+  /** Records an event that reached no handler because this peer stops. A restart in time delivers the event. */
   unheard(peer: string, sequence: number): void {
     const space = this.#running?.mesh.named(peer)?.space
     if (space !== undefined) space.unheardSequence = Math.min(space.unheardSequence, sequence)
@@ -339,7 +339,7 @@ export class Gossip {
     this.#hasSeedFunction = true
   }
 
-  /** Sets the addresses that a seed stands for, until `leave`. Those that are not live members are contacted. */
+  /** Sets the addresses that a seed stands for, until `leave`. Addresses that are not live members are contacted. */
   listSeed(seed: string, addresses: readonly string[], now: number): void {
     this.#running?.seeds.list(seed, addresses, now)
   }
@@ -354,12 +354,12 @@ export class Gossip {
     return this.#running?.joining.hasJoined === true
   }
 
-  /** Whether it has joined, and lacks nothing of what the cluster held. */
+  /** Whether the peer has joined, and holds all state that the cluster held. */
   get isComplete(): boolean {
     return this.#running?.joining.isComplete === true
   }
 
-  /** Whether it has become complete without a cluster to copy. */
+  /** Whether the peer has become complete without a cluster to copy. */
   get isFounder(): boolean {
     return this.#running?.joining.isFounder === true
   }
@@ -370,7 +370,7 @@ export class Gossip {
     if (this.#own.get(startKey, now)?.deadline !== deadline) this.#write(Kind.set, startKey, noBytes, deadline, now)
   }
 
-  /** When a peer started, on the clock of `now`. Only for a peer that has not published it, the wall clocks decide. */
+  /** When a peer started, on the clock of `now`. Falls back on wall clocks if the peer has not published its start. */
   startOf(peer: string, now: number): number {
     const published = this.#space(peer)?.get(startKey, now)
     if (published !== undefined) return published.deadline - startLifetimeMs
@@ -417,8 +417,9 @@ export class Gossip {
   }
 
   /**
-   * Called when the certificates were replaced. The current incarnation keeps its first certificate. If that one is no
-   * longer trusted, or is of the former authority, a new incarnation begins, so that new peers accept this one.
+   * Called when the certificates were replaced. The current incarnation keeps its first certificate. If that
+   * certificate is no longer trusted, or is of the former authority, a new incarnation begins, so that new peers accept
+   * this peer.
    */
   certificatesChanged(now: number, wallMs: number): void {
     const provider = this.#signatureProvider
@@ -503,7 +504,7 @@ export class Gossip {
     liveness.tick(now)
     broadcast.flush(now)
     running.transfers.tick(now)
-    // A peer that leaves keeps what it may have to send again.
+    // A leaving peer keeps its sent entries, because it may have to send them again.
     if (this.#leaving === undefined) this.#own.sent(mesh.liveCount === 0 ? Infinity : broadcast.sentVersion)
     requests.expire(now)
     seeds.tick(now)
@@ -517,7 +518,7 @@ export class Gossip {
       this.#nextForget = now + forgetCheckMs
       this.#forget(running, now)
     }
-    // After the tables, which may have to keep the records that a task would drop.
+    // Tasks run after `tables.tick`, which may decide to keep records that a task would drop.
     this.runTasks()
     this.#backpressure.tick(running)
   }
@@ -652,7 +653,7 @@ export class Gossip {
 
   #noteWrite(kind: Kind, key: string, now: number): void {
     const version = (this.#writtenVersion = this.#own.maxVersion)
-    // Presence and the keys of layers describe a running peer, so its stop cannot lose them.
+    // Deletions, presence and the keys of layers matter only while the peer runs, so they never count as lost writes.
     if (kind === Kind.tombstone || isPresence(key)) return
     if (this.layerPrefixes.size > 0) for (const prefix of this.layerPrefixes) if (key.startsWith(prefix)) return
     const write = (this.#lastWrite ??= { version: 0, at: 0 })

@@ -17,7 +17,7 @@
 
 export const firstAttempt = 1
 
-/** Doubling stops here. A longer backoff stays as it is. */
+/** The limit for doubling a backoff. A backoff that is configured longer is not shortened. */
 const backoffMsMax = 300_000
 
 /** The attempt of a job's next delivery. */
@@ -50,7 +50,7 @@ export function attemptOf(deliveries: number, hops: number, failed: number): num
   return Math.max(deliveries - hops, nextAttempt(failed, true))
 }
 
-/** The delay after a failed attempt: doubled each time, and between half of that and all of it by `unit` (0 to 1). */
+/** The delay after a failed attempt. It doubles with each attempt; `unit` (0 to 1) scales it to between 50 and 100%. */
 export function backoffAfter(attempt: number, backoffMs: number, unit: number): number {
   const doubledMs = Math.min(backoffMs * 2 ** (attempt - firstAttempt), backoffMsMax)
   return Math.round(Math.max(backoffMs, doubledMs) * (0.5 + unit / 2))

@@ -4,7 +4,7 @@ import type { Capabilities, Capability } from './engine.js'
 const postgres = 'a queue on PostgreSQL (postgres:)'
 const allButRabbit = `${postgres}, a queue in a folder (file:) or on NATS JetStream (nats:)`
 
-/** The engines that have each capability, for the error of one that lacks it. */
+/** The engines that have each capability. The error for a missing capability names them. */
 const providers: Readonly<Record<Capability, string>> = {
   locks: allButRabbit,
   records: allButRabbit,

@@ -4,7 +4,7 @@ import type { Member } from '../membership/member.js'
 import type { Seeds } from './seeds.js'
 import type { JoinParts } from './parts.js'
 
-/** So many of the latest stopped members are tried, and so many forgotten ones. */
+/** Most stopped members that are tried, and most forgotten members. The latest are chosen. */
 const formerMax = 16
 /** A stopped member gets about `callers` calls in each pause, from all peers together. */
 const callPauseMs = 500
@@ -15,8 +15,8 @@ const dialPauseMs = 15_000
 type Parts = JoinParts & { readonly seeds: Seeds }
 
 /**
- * Keeps trying the addresses of former members. A peer that restarts at one would otherwise found an empty cluster if
- * none of its seeds runs. A forgotten member may be on the other side of a long partition.
+ * Keeps trying the addresses of former members. A peer that restarts at such an address would otherwise found an empty
+ * cluster if none of its seeds runs. A forgotten member may be on the other side of a long partition.
  */
 export class FormerMembers {
   readonly #parts: Parts

@@ -5,15 +5,18 @@ import type { Seeds } from './seeds.js'
 import { Sources, type Source } from './sources.js'
 import type { JoinParts } from './parts.js'
 
-/** Members dial or call a missing peer at least once a second. It gives them this long after its start. */
+/**
+ * Members dial or call a missing peer at least once a second. A restarted peer waits this long for them, so that it
+ * does not found a second cluster.
+ */
 const graceMs = 1_200
 /** How long a peer waits for a seed that does not answer, and for a copy that makes no progress. */
 const patienceMs = 5_000
-/** How long the last questions wait for a silent peer. */
+/** How long the state `checking` waits for a silent peer. */
 const checkMs = 1_000
 /** Pause between two ticks while entries arrive, and otherwise. */
 const pauseMs = { busy: 5, idle: 50 }
-/** Such an address means something else on another machine. */
+/** A loopback address would lead a peer on another machine to the wrong host. */
 const loopback = /^(?:127\.|\[::1\]|localhost:)/
 
 type Parts = JoinParts & { readonly seeds: Seeds }
@@ -22,10 +25,10 @@ type Parts = JoinParts & { readonly seeds: Seeds }
 export interface Start {
   /** How long the peer was stopped before; negative before its first start. */
   readonly stoppedMs: number
-  /** Whether the system has chosen its port, so that no former member can be dialling it. */
+  /** Whether the system has chosen the peer's port. No former member is dialling such a port. */
   readonly hasNewPort: boolean
   hasSeeds(): boolean
-  /** The number of seeds that reject it at present. */
+  /** The number of seeds that currently reject the peer. */
   rejections(): number
 }
 
@@ -36,8 +39,9 @@ export interface Start {
  *     seeking ──a donor answers──▶ copying ──all has arrived──▶ checking ──▶ done
  *        └─────────────no donor can be expected any more──────────▲
  *
- * Each tick derives the state from the answers so far. So an answer in `checking` can lead back. `joined()` resolves
- * at `done`, or without `isComplete` when a wait makes no progress. Other newcomers see the states of `log-list.ts`.
+ * Each tick derives the state from the answers so far. So an answer in `checking` can lead back to an earlier state.
+ * `joined()` resolves at `done`, or without `isComplete` when a wait makes no progress. Other newcomers see the states
+ * of `log-list.ts`.
  */
 export class Joining {
   /** Whether a host name or the seed function has yet to list its addresses. */
@@ -45,12 +49,12 @@ export class Joining {
   /** Whether the program has stopped waiting: the peer is complete, or has run out of patience. */
   hasJoined = false
   isComplete = false
-  /** Whether it has become complete without a donor. */
+  /** Whether the peer has become complete without a donor. */
   isFounder = false
   readonly #parts: Parts
   readonly #start: Start
   #sources: Sources
-  /** Set in `checking`: since when, and the members that are asked. */
+  /** Set in the state `checking`: when that state began, and the members to ask. */
   #check: { since: number; readonly members: readonly string[] } | undefined
   #nextTick = Infinity
   #graceUntil: number
@@ -65,7 +69,7 @@ export class Joining {
     this.#graceUntil = now + graceMs
   }
 
-  /** Begins to join, after the start or with a new seed of a peer that is alone. */
+  /** Begins to join. Called at the start, and when a lone peer gets a new seed. */
   start(now: number): void {
     this.#sources = new Sources(this.#parts)
     this.#check = undefined
@@ -95,7 +99,7 @@ export class Joining {
     this.#nextTick = now + (isBusy ? pauseMs.busy : pauseMs.idle)
   }
 
-  /** A late tick means that this process was stalled, and could not receive anything. */
+  /** Extends all time limits after a stall of this process, which would otherwise count as silence of other peers. */
   #forgiveStall(lateMs: number): void {
     if (lateMs < 5 * pauseMs.idle) return
     this.#graceUntil += lateMs
@@ -106,7 +110,7 @@ export class Joining {
 
   // ---- the states; each returns whether the peer must go on waiting
 
-  /** `seeking`: waits for all that may lead to a donor. */
+  /** `seeking`: waits for each seed, visitor and look-up that may lead to a donor. */
   #seek(now: number): boolean {
     const { mesh, seeds } = this.#parts
     const sources = this.#sources
@@ -114,9 +118,9 @@ export class Joining {
     const complete = answered.find(({ state }) => state === 'complete')
     if (complete !== undefined) sources.ask(complete.address, 'logs', now)
     const awaited = answered.filter(({ state, isSeed, address }) => {
-      // A seed that has started a moment later has its own grace, and the peer's patience must outlast that.
+      // A seed that started a moment later is still in its grace period. Giving up first would found two clusters.
       if (state === 'seeking') return isSeed && now < this.#patientUntil + graceMs
-      // Of seeds that have only each other, the lowest name founds the cluster.
+      // If the seeds find only each other, the seed with the lowest name founds the cluster.
       if (state === 'gathering') return isSeed && address < mesh.self.name && now < this.#patientUntil
       return state === 'receiving' || (state === 'rejected' && isSeed)
     })
@@ -139,7 +143,7 @@ export class Joining {
     if (now >= this.#progressAt + patienceMs) this.#announce()
     const holder = [...donors, ...owing].find((source) => source.tableSum !== 0 && owing.includes(source))
     if (holder !== undefined) this.#parts.tables.fetch(holder.address)
-    // A list can name a log that is gone before it arrives. The next list leaves it out.
+    // A listed log can be dropped before it arrives. A new list leaves that log out, which ends the wait.
     const isStalled = now >= this.#progressAt + 2 * pauseMs.idle
     for (const { address, missing } of isStalled ? owing : []) if (missing?.size) sources.ask(address, 'list', now)
     for (const name of hasLostDonor ? this.#oldestMembers() : []) {
@@ -150,7 +154,7 @@ export class Joining {
 
   /**
    * `checking`: asks the other members, because a shared entry may have reached only one of them, and a founder must
-   * not overlook a complete one. Waits for seeds of another cluster, and until a donor knows this peer.
+   * not overlook a complete member. Waits for seeds of another cluster, and until a donor knows this peer.
    */
   #checkOthers(donors: readonly Source[], now: number): boolean {
     const { config, mesh, tables } = this.#parts
@@ -169,7 +173,7 @@ export class Joining {
     for (const { address } of unaware) sources.ask(address, 'list', now)
     if (unanswered.length > 0 || awaitsSeeds || unaware.length > 0) return true
     if (donors.some(({ isSeed }) => isSeed)) return false
-    // A donor that has only dialled this peer may be a lone founder. It does not speak for the seeds.
+    // A donor that is not a seed may be a lone founder, so the real cluster still gets the grace period to call.
     if (this.#isInGrace(now)) return true
     // A seed that rejects this peer may be the cluster. A lone founder that checks a visitor stays complete.
     if (this.#start.rejections() === 0 || this.isComplete) return false
@@ -213,7 +217,10 @@ export class Joining {
     return now < this.#patientUntil && (this.isLookingUp || this.#sources.all().some(({ isAwaited }) => isAwaited))
   }
 
-  /** The seeds, and the seeds of those, that may still answer. Of the live members among them `sourcesMax` suffice. */
+  /**
+   * The seeds, and the addresses that seeds have named, that may still answer. After `sourcesMax` answers, live members
+   * are left out.
+   */
   #openSeeds(now: number): string[] {
     if (now >= this.#patientUntil) return []
     const { mesh, seeds } = this.#parts
@@ -227,7 +234,7 @@ export class Joining {
     })
   }
 
-  /** An older member is more likely to be complete. */
+  /** The live members to ask, oldest first, because an older member is more likely to be complete. */
   #oldestMembers(): string[] {
     const { mesh } = this.#parts
     const live = mesh.members().filter((member) => member.isLive && member !== mesh.self)
@@ -245,7 +252,7 @@ export class Joining {
     return live.some(knows) ? [] : live
   }
 
-  /** Whether a seed may still turn out to be a peer. */
+  /** Whether a peer may still be found at the address of a seed. */
   awaitsSeeds(now: number): boolean {
     if (this.hasJoined) return false
     const isOpen = (address: string): boolean => this.#sources.get(address)?.hasFailed !== true
@@ -253,13 +260,13 @@ export class Joining {
     return this.isLookingUp || isAnswered || this.#openSeeds(now).some(isOpen)
   }
 
-  /** Whether the peer receives the logs of a cluster. A further partner would send them again. */
+  /** Whether the peer is receiving a donor's logs. Dialling another peer now would fetch the same logs twice. */
   get isCopying(): boolean {
     const sources = this.#sources
     return !this.hasJoined && sources.all().some((source) => source.isDonor && source.owes && !sources.isLost(source))
   }
 
-  /** The state that this peer reports to a newcomer, and whom that should ask too. */
+  /** The state that this peer reports to a newcomer, and further addresses for the newcomer to ask. */
   progress(now: number): JoinProgress {
     if (this.isComplete) return { state: 'complete', sources: [] }
     const reachable = this.#sources.all().filter((source) => !this.#sources.isLost(source))
@@ -275,7 +282,7 @@ export class Joining {
 
   // ---- input
 
-  /** A question to `address` has got an answer. */
+  /** Records the answer to a question that was sent to `address`. */
   answered(address: string, sender: Header, list: LogList | undefined, via: Send['via'], now: number): void {
     const { mesh, seeds } = this.#parts
     const sources = this.#sources
@@ -283,7 +290,7 @@ export class Joining {
     const owed = sources.all().some(({ owes }) => owes)
     const source = sources.answered(sender, list, via, now)
     source.isSeed ||= sources.get(address)?.isSeed === true || seeds.has(address) || seeds.has(sender.name)
-    // No incarnation of an alias can be lost: its peer has a source of its own.
+    // The sender is tracked under its own name. The infinite incarnation keeps the alias from counting as lost.
     if (address !== sender.name) Object.assign(sources.at(address), { state: 'alias', incarnation: Infinity })
     for (const lead of source.isSeed || source.state === 'receiving' ? (list?.sources ?? []) : []) {
       if (lead !== mesh.self.name && sources.all().length < 4 * sourcesMax) sources.at(lead).isSeed = true
@@ -317,7 +324,7 @@ export class Joining {
     this.#progressAt = now
   }
 
-  /** This peer holds the shared tables of another one. */
+  /** Called when this peer has fetched the shared tables of `peer`. */
   pulled(peer: string, now: number): void {
     this.#sources.pulled(peer)
     if (this.#nextTick < Infinity) this.#nextTick = Math.min(this.#nextTick, now)

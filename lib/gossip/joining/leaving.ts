@@ -9,11 +9,11 @@ import type { JoinParts } from './parts.js'
 /** A peer is asked again after this time. It doubles up to `askAgainMsMax`. */
 const askAgainMs = 20
 const askAgainMsMax = 250
-/** A peer that has not answered for so long is asked over a connection: a refusal shows that it has ended. */
+/** After this much silence a peer is asked over a connection, because a refused dial shows that it has stopped. */
 const silentMs = 100
-/** Time for a peer that lacks nothing but the leave message. */
+/** How long to wait for a peer that lacks only the leave message. */
 const leaveMs = 1_000
-/** Most addresses that are dialled for the last copy. */
+/** Most addresses that are dialled in search of a peer that can take the last copy of the state. */
 const triedMax = 64
 
 interface Question {
@@ -38,11 +38,11 @@ interface Holdings {
 
 /**
  * Keeps a peer running after its leave message, until all live peers have confirmed its whole log. The message is the
- * last entry, so a peer that has it has all writes too. Then each confirms the shared tables, which may hold entries
- * that no other peer has.
+ * last entry, so a peer that has it has all writes too. Then each peer confirms the shared tables, which may hold
+ * entries that no other peer has.
  *
- * A peer that falls silent meanwhile is not waited for if another one has confirmed: it gets the log from that one.
- * Before it discards the last copy, it dials the addresses that it knows: a peer may just have started at one.
+ * A peer that falls silent meanwhile is not waited for if another peer has confirmed, and so can pass the log on.
+ * Before this peer discards the last copy, it dials the addresses that it knows: a peer may just have started there.
  */
 export class Leaving {
   readonly #parts: Parts
@@ -68,7 +68,7 @@ export class Leaving {
     return this.#until
   }
 
-  /** Undefined while the peer must go on. Then the names of the peers that may lack some of its writes. */
+  /** The names of the peers that may lack writes of this peer. Undefined while this peer must keep running. */
   get unconfirmed(): readonly string[] | undefined {
     return this.#unconfirmed
   }
@@ -87,14 +87,14 @@ export class Leaving {
     this.#tried?.addresses.delete(address)
   }
 
-  /** A member has reported how much it holds. */
+  /** Called when a member has reported how much of the own log it holds. */
   answered(member: Member): void {
     this.#tried?.addresses.delete(member.name)
     const question = this.#questions.get(member)
     if (question !== undefined) question.hasAnswered = true
   }
 
-  /** An answer, a death or a new member may have changed what is left. */
+  /** Schedules a check, because an answer, a death or a new member may have changed which peers must confirm. */
   changed(now: number): void {
     if (this.#unconfirmed === undefined) this.#nextCheck = Math.min(this.#nextCheck, now)
   }
@@ -109,7 +109,7 @@ export class Leaving {
       isKept ||= member.isLive && !this.#lacksWrites(member)
       if (member.isLive) this.#add(member, now)
     }
-    // With no live peer, those that fell silent get a moment to show that they run.
+    // No peer is live, so the stopped members are asked too: a member that was declared dead may still run.
     if (!isKept && mesh.liveCount === 0) for (const member of mesh.stopped) this.#add(member, now)
     for (const member of this.#questions.keys()) if (this.#isSettled(member)) this.#questions.delete(member)
     const politeUntil = this.#since + leaveMs
@@ -164,7 +164,7 @@ export class Leaving {
     return member.state === 'left' || (member.state === 'dead' && member.contact.wasRefused)
   }
 
-  /** Returns when to ask next. */
+  /** Sends the questions that are due, and returns when to ask next. */
   #ask(now: number): number {
     let next = now + askAgainMsMax
     const isOpen = ({ firstAt, hasAnswered }: Question): boolean => !hasAnswered && firstAt <= now
@@ -179,7 +179,7 @@ export class Leaving {
       if (now >= question.dueAt || (offers && !question.hasOffered)) {
         const overConnection = !question.hasAnswered && now >= question.firstAt + silentMs
         if (offers) this.#parts.tables.handOver(member, overConnection)
-        // Its answers also show that it runs.
+        // A receipt also shows that the member still runs while it fetches the tables.
         if (!offers || question.hasOffered)
           this.#parts.requests.askForReceipt(member, overConnection ? 'stream' : 'datagram', now)
         question.hasOffered = offers

@@ -7,11 +7,11 @@ import { readName } from '../wire/message.js'
 /**
  * How far the sender of a list has come with joining, as numbered on the wire.
  *
- * - `complete`: it holds what its cluster holds. Releases that send no state count as that.
- * - `seeking`: it waits for answers of its own seeds, or for former members.
- * - `gathering`: those have answered, and none of them is complete.
- * - `receiving`: a complete peer has answered it, and is its only source.
- * - `rejected`: a seed rejects it. Earlier releases read that as `gathering`.
+ * - `complete`: the sender holds what its cluster holds. Releases that send no state count as complete.
+ * - `seeking`: the sender waits for answers of its own seeds, or for former members.
+ * - `gathering`: the sender's seeds have answered, and none of them is complete.
+ * - `receiving`: a complete peer has answered the sender, and is its only source.
+ * - `rejected`: a seed rejects the sender. Earlier releases read that as `gathering`.
  */
 export const joinStates = ['complete', 'seeking', 'gathering', 'receiving', 'rejected'] as const
 
@@ -29,7 +29,7 @@ export interface JoinProgress {
 /** The answer to a newcomer: all logs that the sender holds. A datagram names no logs and no sources. */
 export interface LogList extends JoinProgress {
   readonly logs: readonly DigestEntry[]
-  /** The deep sum of its shared tables; 0: they are empty, or in the logs. */
+  /** The deep sum of the sender's shared tables; 0 if the tables are empty, or travel in the logs. */
   readonly tableSum: number
 }
 

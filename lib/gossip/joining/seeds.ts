@@ -14,7 +14,7 @@ const departedMs = 60_000
 const roundMs = 250
 const roundDialsMax = 3
 
-/** The seed that lists the addresses of a function. It is no address, and is never dialled. */
+/** The name under which the seed function's addresses are listed. It is never dialled. */
 export const functionSeed = 'the seed function'
 
 /** `added`: by `addPeer` or a former incarnation; such seeds pile up as peers come and go. */
@@ -22,35 +22,38 @@ export type SeedKind = 'given' | 'added'
 
 class Address {
   kind: SeedKind | 'listed' = 'listed'
-  /** The seed that lists it. */
+  /** The seed that lists this address. */
   seed: string | undefined
-  /** The incarnation that answered there. Its name can be another one than the address. */
+  /** The incarnation that answered at this address. Its name can differ from the address. */
   peer: Member | undefined
   dueAt = -Infinity
   pauseMs = retryMsMin
   silentSince = Infinity
-  /** Whether its latest dial has neither failed nor connected. */
+  /** Whether the latest dial has neither failed nor connected. */
   isDialling = false
-  /** Whether it has answered a probe since its last connection. A seed that is just starting may answer one. */
+  /**
+   * Whether a probe was answered since the last connection. One answer does not prove that TCP is blocked, because the
+   * seed may just be starting.
+   */
   wasProbed = false
 }
 
-/** `isCopying`: the peer receives the logs of a cluster. Each further partner would send them again. */
+/** `isCopying`: the peer is receiving a donor's logs. Dialling another peer now would fetch the same logs twice. */
 type Parts = JoinParts & { isCopying(): boolean }
 
 /**
- * The addresses to join through: the seeds, and those that a host name or function lists. Each is dialled for as long
- * as it is no live member, because an answer from one says nothing about the others.
+ * The addresses to join through: the seeds, and the addresses that a host name or function lists. Each address is
+ * dialled until it is a live member, because two seeds may belong to separate clusters.
  */
 export class Seeds {
   /** Addresses that a list has dropped. At most `forgottenMax`. */
   readonly dropped = new Set<string>()
   readonly #parts: Parts
   readonly #lists = new Map<string, readonly string[]>()
-  /** The longest waiting first. */
+  /** The address that has waited longest for a dial comes first. */
   readonly #addresses = new Map<string, Address>()
   #nextTick = Infinity
-  /** Whether all addresses were live members at the last tick. The next one then needs no timer of its own. */
+  /** Whether all addresses were live members at the last tick. The next tick then needs no timer of its own. */
   #isJoined = false
   /** When listed addresses, and departed seeds, have their next turn. */
   readonly #turns = { listed: -Infinity, departed: -Infinity }
@@ -59,7 +62,7 @@ export class Seeds {
     this.#parts = parts
   }
 
-  /** Adds a seed. One that has departed is dialled once a second again. */
+  /** Adds a seed. Adding a departed seed restores its normal rate of one dial a second. */
   add(seed: string, kind: SeedKind): void {
     Object.assign(this.#at(seed), { kind, silentSince: Infinity })
   }
@@ -78,7 +81,7 @@ export class Seeds {
     // The order is random, so that the peers do not all dial the same address.
     const names = shuffle(this.#parts.random, [...listed.keys()])
     for (const name of names) this.#at(name).seed = listed.get(name)
-    // One dial goes first: that of the host name, or that of one address of a function.
+    // The first round waits for a single dial, which often suffices: to the host name, or to one listed address.
     if (this.#turns.listed === -Infinity) this.#turns.listed = now + roundMs
     const first = names.find((name) => name !== this.#parts.mesh.self.name)
     if (isFirst && first !== undefined) this.#dial(first, now)
@@ -135,7 +138,7 @@ export class Seeds {
     this.#addresses.set(name, address)
   }
 
-  /** The other addresses that the seeds stand for at present. A seed that is a peer's name stands for that alone. */
+  /** The addresses that the seeds stand for, without this peer's. A seed that is a member's name is not expanded. */
   addresses(): string[] {
     const { mesh } = this.#parts
     const isList = (name: string): boolean => Boolean(this.#lists.get(name)?.length) && mesh.named(name) === undefined
@@ -145,7 +148,7 @@ export class Seeds {
     return own.map(([name]) => name).filter((name) => name !== mesh.self.name)
   }
 
-  /** The addresses of all lists, with the own name. */
+  /** The addresses of all lists, including this peer's name. */
   listed(): string[] {
     return [...this.#lists].flatMap(([seed, list]) => (this.#parts.mesh.named(seed) === undefined ? list : []))
   }
@@ -170,7 +173,7 @@ export class Seeds {
     Object.assign(this.#addresses.get(name) ?? {}, { isDialling: false, wasProbed: false })
   }
 
-  /** A connection could not be opened. For a missing seed, a datagram then tests whether it runs. */
+  /** A connection could not be opened. For a missing seed, a datagram then tests whether the seed runs. */
   failed(name: string, now: number): void {
     const address = this.#addresses.get(name)
     if (address === undefined) return
@@ -179,7 +182,10 @@ export class Seeds {
     if (seed && this.#parts.config.udp && !this.isJoined(seed)) this.#parts.requests.sendFullDigest(name, 'probe', now)
   }
 
-  /** The seed that a failed dial counts against. One that lists this peer fails whenever the peer reaches itself. */
+  /**
+   * The seed that a failed dial counts against. A host name that also lists this peer is blamed only for its listed
+   * addresses, because a dial of the name itself fails whenever it reaches this peer.
+   */
   #blamedFor(name: string): string | undefined {
     const listsSelf = (seed = ''): boolean => this.#lists.get(seed)?.includes(this.#parts.mesh.self.name) === true
     const { kind, seed } = this.#addresses.get(name) ?? {}
@@ -188,8 +194,8 @@ export class Seeds {
   }
 
   /**
-   * Returns whether a message answers a probe: the peer runs, but no connection reaches it. It cannot be joined,
-   * because large messages would never arrive. The second answer reports it as blocked.
+   * Returns whether a message answers a probe: the peer runs, but no connection reaches it. Such a peer cannot be
+   * joined, because large messages would never arrive. The second answer reports it as blocked.
    */
   takeProbeAnswer(token: number, sender: Member | undefined, via: Send['via']): boolean {
     const { requests, effects } = this.#parts

@@ -6,11 +6,11 @@ import type { JoinParts } from './parts.js'
 /** A source is asked again after this time. It doubles up to `askAgainMsMax`. */
 const askAgainMs = 5
 const askAgainMsMax = 160
-/** Datagrams without an answer for this long may be blocked, so the question takes a connection. */
+/** After this time without an answer, UDP may be blocked, so the question is sent over a connection. */
 const datagramsMs = 500
 /** A connection loses nothing, so its question is repeated only after this time. */
 const connectionMs = 2_000
-/** Release 1.0.0 sends no list. In its place, the logs count that begin to arrive within this time. */
+/** Release 1.0.0 sends no list of logs. The newcomer waits instead for the logs that it hears of within this time. */
 const unlistedMs = 1_000
 
 /** An address that a newcomer has asked for the state of its cluster, and the latest answer. */
@@ -19,18 +19,18 @@ export class Source {
   /** Undefined before an answer. `alias`: a peer with another name has answered at this address. */
   state: JoinState | 'alias' | undefined
   incarnation = 0
-  /** Whether it is a seed, or another source has named it. A visitor has contacted the newcomer first. */
+  /** Whether the address is a seed, or another source has named it. A visitor has contacted the newcomer first. */
   isSeed = false
   isVisitor = false
   /** Whether the latest dial has failed. */
   hasFailed = false
-  /** Versions still to be reached, by id of the log. Undefined until it has listed its logs in its present state. */
+  /** The versions still to arrive, by log id. Undefined until the source has listed its logs in its current state. */
   missing: Map<number, number> | undefined
-  /** The sum of its shared tables while they are still to be fetched; otherwise 0. */
+  /** The sum of the source's shared tables while they are still to be fetched; otherwise 0. */
   tableSum = 0
   /** Until when a source of release 1.0.0 may name further logs. */
   unlistedUntil: number | undefined
-  /** Whether it answers a datagram with its state. Releases up to 1.2.0 do not. */
+  /** Whether the source answers a datagram with its state. Releases up to 1.2.0 do not. */
   takesDatagrams = true
   answeredAt = -Infinity
   unansweredSince = Infinity
@@ -41,17 +41,17 @@ export class Source {
     this.address = address
   }
 
-  /** Whether it is complete, and has listed what it holds. */
+  /** Whether the source is complete, and has listed what it holds. */
   get isDonor(): boolean {
     return this.state === 'complete' && this.missing !== undefined
   }
 
-  /** Whether it has made contact, and its first answer may still come. */
+  /** Whether the source has made contact, and its first answer may still come. */
   get isAwaited(): boolean {
     return this.isVisitor && this.state === undefined && !this.hasFailed
   }
 
-  /** Whether it holds something that has not arrived. */
+  /** Whether the source holds entries that have not arrived here. */
   get owes(): boolean {
     return this.tableSum !== 0 || this.unlistedUntil !== undefined || (this.missing?.size ?? 0) > 0
   }
@@ -61,7 +61,7 @@ export class Source {
 export class Sources {
   readonly #parts: JoinParts
   readonly #sources = new Map<string, Source>()
-  /** Sums of shared tables that this peer has held whole. A source with one of them has nothing to add. */
+  /** The table sums whose entries this peer already has. Fetching from a source with such a sum would add nothing. */
   readonly #heldSums = new Set<number>()
 
   constructor(parts: JoinParts) {
@@ -89,12 +89,12 @@ export class Sources {
     return hasFailed || known > incarnation || (known === incarnation && member?.isLive === false)
   }
 
-  /** The donors that were lost before all that they hold had arrived. */
+  /** The donors that were lost before all their entries had arrived. */
   lostDonors(): Source[] {
     return this.all().filter((source) => source.isDonor && source.owes && this.isLost(source))
   }
 
-  /** Records an answer. A datagram lists no logs. `list` is undefined from a release that cannot answer so. */
+  /** Records an answer. A datagram lists no logs. `list` is undefined if the sender's release sends none. */
   answered(sender: Header, list: LogList | undefined, via: Send['via'], now: number): Source {
     const { name, incarnation } = sender
     const source = this.at(name)
@@ -105,13 +105,14 @@ export class Sources {
     if (via === 'datagram' && list === undefined) return Object.assign(source, { takesDatagrams: false })
     const state = list?.state ?? 'complete'
     const isSame = source.state === state && source.incarnation === incarnation
-    // A new incarnation answers for a lost donor. The debt stands, under another key, until a donor has answered.
+    // A lost donor has restarted. Its old record stays under another key until a donor answers, or this peer would
+    // count as complete with a partial copy.
     if (lost.includes(source) && (state !== 'complete' || via === 'datagram') && !isSame) {
       this.#sources.delete(name)
       this.#sources.set(`${name} ${source.incarnation}`, Object.assign(source, { hasFailed: true }))
       return this.answered(sender, list, via, now)
     }
-    // What a source has received since its first list is not from before this peer came.
+    // Only the source's first list sets the target. Otherwise constant writes would keep this peer joining for ever.
     const first = isSame && lost.length === 0 ? source.missing : undefined
     if (!isSame) Object.assign(source, { state, incarnation, missing: undefined, nextQuestionAt: now })
     source.answeredAt = now
@@ -124,7 +125,7 @@ export class Sources {
     return source
   }
 
-  /** This peer holds the shared tables of a source. */
+  /** Called when this peer has fetched the shared tables of a source. */
   pulled(peer: string): void {
     const source = this.#sources.get(peer)
     if (source !== undefined) this.#holdTables(source)
@@ -135,7 +136,7 @@ export class Sources {
     source.tableSum = 0
   }
 
-  /** Strikes out what has arrived, and returns the number of versions that are still missing. */
+  /** Removes the logs and tables that have arrived, and returns the number of versions that are still missing. */
   review(now: number): number {
     const { config, mesh, tables } = this.#parts
     let left = 0
@@ -160,8 +161,8 @@ export class Sources {
   }
 
   /**
-   * Asks a source, unless its pause lasts: for its `state` and the sum of its tables, for the `list` of its logs too,
-   * or for the `logs` themselves.
+   * Asks a source, unless it was asked too recently: for its `state` and the sum of its tables, for the `list` of its
+   * logs too, or for the `logs` themselves.
    */
   ask(address: string, what: 'state' | 'list' | 'logs', now: number): void {
     const { config, mesh, requests } = this.#parts

@@ -28,12 +28,12 @@ export class Links {
   /** Neighbours that died since the last `setNeighbours`. */
   #deaths = 0
   #replaceDue = Infinity
-  /** Peers that have left and may still be connected, and since when. */
+  /** Peers that have left and may still be connected, each with the time of its leave. */
   readonly #parting = new Map<string, number>()
   /** Peers whose connection leaves bytes unanswered, and since when. Bounded by the number of connections. */
   readonly #unansweredSince = new Map<string, number>()
   readonly #connected = new Set<string>()
-  /** Connected peers that have restarted, and when the first of them did. */
+  /** Connected peers that have restarted. Their connections are tested at `#testDue`. */
   readonly #restarted = new Set<string>()
   #testDue = Infinity
 
@@ -107,7 +107,10 @@ export class Links {
     }
   }
 
-  /** A machine that fails closes no connection. Unless a message ends it now, the next call would be lost in it. */
+  /**
+   * Tests the connections of restarted peers. A crashed machine leaves its connection half open, and the next call
+   * would be lost in it.
+   */
   #testRestarted(now: number): void {
     for (const peer of this.#restarted) this.#heartbeats.askOverConnection(peer, now)
     this.#restarted.clear()

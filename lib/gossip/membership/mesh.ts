@@ -59,7 +59,7 @@ export class Mesh {
   readonly #pastIds = new Set<number>()
   /** Recent capability announcements, the own one first. At most `announcementsMax`. */
   readonly #announcements: Capabilities[] = []
-  /** Whether this peer is a newcomer: until it holds what the first peers that it met held. */
+  /** Whether this peer is a newcomer, which lasts until it has copied the state of the first peers that it met. */
   isJoining = false
   /** Set when a ring or what its members understand has changed, and neighbours must be looked up again. */
   ringsChanged = true
@@ -71,7 +71,7 @@ export class Mesh {
   replaced: (name: string, now: number) => void = () => undefined
   /** Until `until`, messages may have waited since `from`, because this peer has slept; see `waking.ts`. */
   backlog = { from: -Infinity, until: -Infinity }
-  /** Forgotten members that are back, until it is known what they understand. */
+  /** Forgotten members that have returned, until their capabilities are known. */
   readonly #returning = new WeakSet<Member>()
   readonly #heard: HeardEvents
 
@@ -137,7 +137,7 @@ export class Mesh {
     return incarnation < (this.#forgotten.get(name)?.incarnation ?? 0)
   }
 
-  /** An incarnation has answered a request, so it runs. A higher one that was forgotten no longer keeps it out. */
+  /** Admits an incarnation that has answered a request, even if a higher incarnation of its name was forgotten. */
   admit(name: string, incarnation: number): void {
     if (this.isBelowForgotten(name, incarnation)) this.#forgotten.delete(name)
   }
@@ -171,7 +171,7 @@ export class Mesh {
     const identity = identify(name, incarnation)
     const isTooOld = stopped !== undefined && stopped.agoMs >= this.#config.forgetAfterMs / 2
     if (isTooOld || (known === undefined && !this.#hasRoomFor(name, stopped, now))) {
-      // Other peers can share a stopped member for longer. It must not be requested, nor waited for, all that time.
+      // Other peers may go on listing this stopped member. Marking it as past ends the requests and the wait for it.
       if (stopped !== undefined) this.addPast(identity.id)
       return undefined
     }

@@ -14,7 +14,7 @@ export interface SignatureProvider {
    * incarnation began
    */
   trust(certificate: Uint8Array, name: string, incarnation: number): Verifier | undefined
-  /** Whether the current certificate works at this unix time, and has another authority than an earlier own one. */
+  /** Whether the current certificate is valid at this unix time, and has another authority than `certificate`. */
   hasNewAuthority?(certificate: Uint8Array, wallMs: number): boolean
   /** Collision-resistant hash of `head` followed by `rest`: `hashBytes` long. */
   readonly hash: (head: BorrowedBytes, rest: Uint8Array) => Uint8Array

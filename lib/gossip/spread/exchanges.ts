@@ -33,7 +33,7 @@ interface Partner {
 interface Delta {
   /** Token of the exchange; 0: the receiver has no open request for it. */
   readonly token: number
-  /** A `request` must be answered. A `list` adds the versions of all logs; a `state` only what follows them. */
+  /** A `request` must be answered. A `list` adds all logs' versions and the join state; a `state` only the latter. */
   readonly kind: 'request' | 'answer' | 'list' | 'state'
   /** The logs to send, and the ids of those to request. */
   readonly needs: readonly Need[]
@@ -231,7 +231,7 @@ export class Exchanges {
       else writeEntry(writer, member, now)
     }
     if (delta.kind === 'list') {
-      // The partner is not sent the logs of its earlier incarnations, so these are left out.
+      // The partner is not sent the logs of its earlier incarnations, so it would wait in vain if they were listed.
       const listed = mesh.sharedMembers(now).filter(({ name }) => name !== partner.name)
       writeLogList(writer, listed, joining.progress(now), tables.deepSum, now)
     } else if (delta.kind === 'state') {

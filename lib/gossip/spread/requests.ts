@@ -124,7 +124,7 @@ export class Requests {
     else outbox.stream('repair', address, [bytes])
   }
 
-  /** Requests a list of all logs, or by datagram the state that ends it. Only early releases send the logs too. */
+  /** Requests the list of all logs, or by datagram only the join state. Early releases send their logs too. */
   askForList(address: string, via: Send['via'], now: number): void {
     const { mesh, outbox } = this.#parts
     const understands = mesh.named(address)?.capabilities?.additions.has('receipts') === true

@@ -7,7 +7,7 @@ import type { Sections } from '../wire/sections.js'
 import { charge, Slices, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
-/** Sending so many bytes counts as a step. */
+/** Sending this many bytes counts as one step of a slice. */
 const bytesPerStep = 48
 
 /** A log that a partner lacks, completely or in part. */

@@ -5,16 +5,16 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
  * The memory of a column. It doubles up to the size of a page, and then gets further pages. So it never copies much,
  * and leaves little unused.
  *
- * Each entry of a table takes dozens of reads and writes of cells. So `at` and `set` call nothing, which lets V8
- * inline them, and each type of array has its own: shared ones would turn each integer into a float.
+ * Each entry of a table takes dozens of reads and writes of cells. So `at` and `set` call nothing, which lets V8 inline
+ * them, and each type of array has its own pair: shared methods would turn each integer into a float.
  */
 abstract class Pages<Cells extends Uint32Array | Float64Array> {
-  /** Small and large columns take the same path, or V8 would compile all callers again when one gets a second page. */
+  /** Small columns have pages too. Otherwise V8 would recompile all callers when a column gets its second page. */
   protected readonly pages: Cells[]
   protected readonly bits = thresholds.pageBits
   protected readonly mask = pageLength() - 1
 
-  /** @param length the cells that it has memory for at first */
+  /** @param length the number of cells to allocate at first */
   constructor(length: number) {
     this.pages = [this.newPage(Math.min(length, pageLength()))]
     for (let at = pageLength(); at < length; at += pageLength()) this.pages.push(this.newPage(pageLength()))

@@ -63,21 +63,20 @@ export function isForNewcomers(version: number, sequence: number): boolean {
  * only until it has spread; see `lib/gossip/tables/retention.ts`.
  */
 export function isShared(key: string): boolean {
-  // After one read past the end of a key, V8 would call a slow function for each character.
+  // The length check comes first: after one read past the end of a key, V8 would use a slow `charCodeAt` here.
   if (key.length < 2 || key.charCodeAt(0) !== 0) return false
   const letter = key.charCodeAt(1)
   return letter >= 0x41 && letter <= 0x5a
 }
 
 /**
- * Whether a key is one of the library's own, such as a service of the dispatcher. It has room beyond `maxStateBytes`.
- * Keys that hold users' data have not: escaped own keys, shared tables and presence.
+ * Whether a key is one of the library's own, such as a service of the dispatcher. Such a key may exceed
+ * `maxStateBytes`. Keys that hold users' data may not: escaped own keys, shared tables and presence.
  */
 export function isLibrarys(key: string): boolean {
   return key === '' || (key.charCodeAt(0) === 0 && !isShared(key) && key[1] !== '\0' && key[1] !== 'p')
 }
 
-/** Whether a key is that of a presence entry. */
 export function isPresence(key: string): boolean {
   return key.charCodeAt(0) === 0 && key[1] === 'p'
 }
@@ -85,7 +84,7 @@ export function isPresence(key: string): boolean {
 /** Block of memory with the encoded values of many entries, end to end. */
 export interface ValueChunk {
   readonly bytes: Uint8Array
-  /** That of `bytes`, whose getter takes as long as making a view. */
+  /** Caches `bytes.buffer`, whose getter takes as long as making a view. */
   readonly buffer: ArrayBufferLike
   used: number
   live: number

@@ -26,7 +26,7 @@ interface EventBlock {
   readonly numbers: FloatColumn
   /** Kind of each event, and where its value is. */
   readonly places: Column
-  /** The values. `live` is the size of those in force. */
+  /** The values. `live` is the size of the values in force. */
   chunk: ValueChunk
   /** Whether the memory of the values is a received message. */
   readonly isMessage: boolean

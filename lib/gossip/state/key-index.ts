@@ -64,7 +64,7 @@ export class KeyIndex {
   #numbering = new Numbering()
   /** The compaction that runs, or waits in the slices. */
   #compaction: Steps | undefined
-  // The latest lookup. Most callers read a key and then change it.
+  // Caches the latest lookup, because most callers read a key and then change it.
   #key: string | undefined = undefined
   #keyRow = -1
   #keyStart = 0
@@ -90,7 +90,7 @@ export class KeyIndex {
     return (this.#keyRow = this.#probeLatest())
   }
 
-  /** The row of the key behind the others, or -1. */
+  /** The row of the latest lookup's key, or -1. */
   #probeLatest(): number {
     return this.#probe(this.#keyStart, this.#keyEnd, this.#keyHash)
   }
@@ -174,7 +174,7 @@ export class KeyIndex {
     return this.#probeLatest()
   }
 
-  /** Gives the key behind the others a row. */
+  /** Adds the latest lookup's key as a new row. */
   #append(): number {
     const row = this.#rowCount++
     this.#cells.set(2 * row + 1, this.#keyHash)
@@ -240,7 +240,6 @@ export class KeyIndex {
     entry.keyEnd = entry.keyStart + length
   }
 
-  /** Size of a key. */
   keyBytesAt(row: number): number {
     return this.#cells.at(2 * row + 2) - this.#cells.at(2 * row)
   }
@@ -390,7 +389,7 @@ export class KeyIndex {
     slots[slot] = (hash & ~mask) | (row + 1)
   }
 
-  /** For the `check` of the owner. */
+  /** Asserts the invariants of the index, as a part of the owner's `check`. Returns the number of rows. */
   check(): number {
     assert(4 * this.#rowCount <= 3 * this.#slots.length, 'a quarter of the slots of an index is free')
     let size = 0

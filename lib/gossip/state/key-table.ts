@@ -66,7 +66,7 @@ export class KeyTable implements RowOwner {
     return keys
   }
 
-  /** All such keys one by one, with undefined for each other entry. Omits the keys that are added meanwhile. */
+  /** Yields each key with a value, and undefined for each other entry. Omits the keys that are added meanwhile. */
   *walkKeys(now: number): Iterable<string | undefined> {
     for (const row of this.#index.rows(false)) yield this.#listedKey(row, now)
   }

@@ -73,7 +73,7 @@ export class KeyedEntries implements TimerOwner {
     return this.#table?.keys(now, prefix) ?? []
   }
 
-  /** A walk outlasts {@link KeyedEntries.clear}. */
+  /** The iteration stays valid after {@link KeyedEntries.clear}. */
   walkKeys(now: number): Iterable<string | undefined> {
     return this.#table?.walkKeys(now) ?? []
   }

@@ -35,7 +35,7 @@ export interface KeySpaceListener {
   changed(space: KeySpace, entry: Entry, value: Uint8Array): void
   /** A record of a shared table has arrived, or an own one has been signed. It must not call the protocol. */
   shared(space: KeySpace, record: Entry): void
-  /** Such a record has come without its value, or there is no room for it. */
+  /** A record of a shared table has arrived without its value, or there is no room for it. */
   sharedMissed(space: KeySpace): void
   /** The owner deleted a key that had a value. */
   removed(space: KeySpace, key: string): void
@@ -130,7 +130,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     return this.keyed.keys(now, prefix)
   }
 
-  /** The same one by one, with undefined for each other entry. The entries may change meanwhile, or be cleared. */
+  /** Yields each key with a value, and undefined for each other entry. Entries may change or be cleared meanwhile. */
   walkKeys(now: number): Iterable<string | undefined> {
     return this.keyed.walkKeys(now)
   }

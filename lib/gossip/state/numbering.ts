@@ -1,8 +1,8 @@
 import { Column } from './columns.js'
 
 /**
- * The numbers of the rows of a `KeyIndex`, up to the end of its next compaction. That moves the rows down one by one.
- * An iteration remembers a **former** number, from before the compaction, and finds its place again by it.
+ * The numbers of the rows of a `KeyIndex`, up to the end of its next compaction. A compaction moves the rows down one
+ * by one. An iteration remembers a **former** number, from before the compaction, and finds its place again by it.
  */
 export class Numbering {
   /** The compaction has passed the former numbers below this one. */

@@ -2,7 +2,7 @@ import { assert } from '../../common/pure/checks.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { Column, FloatColumn } from './columns.js'
 
-/** In place of the row of an entry that was replaced or deleted. */
+/** Stands in for the row of an entry that was replaced or deleted. */
 const noRow = 0xffff_ffff
 
 /** A position that follows the sweeps. */
@@ -23,7 +23,7 @@ export class RowLog {
   #length = 0
   /** Number of entries. */
   #size = 0
-  /** Entries before it are unconfirmed. From it on, versions rise. */
+  /** Entries before this position are unconfirmed. From this position on, versions rise. */
   readonly #start: Cursor = { position: 0 }
   readonly #cursors = [this.#start]
   /** Both are 0 between two sweeps. */

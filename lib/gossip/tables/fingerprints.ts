@@ -9,10 +9,10 @@ const pairsPerStep = 8
 
 /**
  * The entries that the receiver of a repair holds, as a hash table with linear probing. Filling a Map with as many
- * would hold up the process.
+ * entries would block the event loop.
  */
 export class Fingerprints {
-  /** The two numbers of a pair in each slot. Both are 0 in a free slot, so that one pair is never held. */
+  /** Each slot holds the two numbers of a pair. Two zeros mark a free slot, so the pair (0, 0) cannot be stored. */
   readonly #cells: Column
   readonly #mask: number
   readonly #seed: number

@@ -12,7 +12,7 @@ import type { Write } from './table.js'
 export class LogRecords {
   readonly #store: TableStore
   readonly #isSigned: boolean
-  /** The owner of each log, or of each signature: the own log outlasts an incarnation. */
+  /** The owner of each log. A signed log is looked up by its signature, because the own log outlasts an incarnation. */
   readonly #owners = new WeakMap<KeySpace | LogSignature, Author>()
 
   constructor(store: TableStore, isSigned: boolean) {
@@ -20,14 +20,14 @@ export class LogRecords {
     this.#isSigned = isSigned
   }
 
-  /** A record that its log has stored. An own one comes again when it has been signed. */
+  /** Merges a record that a log has stored. A record of this peer is merged again once it has been signed. */
   mergeEntry(space: KeySpace, entry: Entry, now: number): void {
     const write = writeOf(space, entry, this.#ownerOf(space))
     if (space.signature !== undefined) write.proof = proofOf(entry)
     this.#merge(write, now)
   }
 
-  /** A record that this peer has just written. */
+  /** Merges a record that this peer has just written. */
   mergeOwn(space: KeySpace, entry: Entry, now: number): void {
     this.#merge(writeOf(space, entry, this.#store.self), now)
   }
@@ -41,7 +41,7 @@ export class LogRecords {
     this.#store.merge(table, original, now)
   }
 
-  /** The write of which a log holds a copy. */
+  /** Unwraps a write that another peer has copied to its log. Returns undefined if the copy is malformed. */
   #originalOf(write: Write): Write | undefined {
     const copy = readCopy(write.source.subarray(write.start, write.end))
     if (copy === undefined) return undefined

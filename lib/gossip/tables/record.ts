@@ -20,7 +20,10 @@ export const Flag = {
   deleted: 1,
   /** The name of the origin follows. */
   origin: 2,
-  /** An earlier value would have lasted longer, so the end of this one matters like a deletion. */
+  /**
+   * An earlier value would have lasted longer. This value's expiry is kept like a deletion, so that value cannot
+   * return.
+   */
   lasting: 4,
   /** A proof follows the origin. */
   proof: 8,
@@ -74,7 +77,7 @@ export function isRecord(bytes: BorrowedBytes, start = 0, end = bytes.length): b
 export interface Copy {
   readonly origin: string
   readonly proof: Uint8Array | undefined
-  /** As its origin wrote it. */
+  /** The record as its origin wrote it. */
   readonly record: Uint8Array
 }
 

@@ -16,7 +16,7 @@ import type { TableStore } from './store.js'
 import type { TableSums } from './stream.js'
 import type { Table } from './table.js'
 
-/** While writes are on their way, sums always differ. They are then looked into this often. */
+/** Sums always differ while writes are in transit. A difference then starts a repair only this often. */
 const busyRepairMs = 5_000
 
 const offerFlags = { deep: 1, leaves: 2 } as const
@@ -33,11 +33,11 @@ export interface ReplicationParts {
   sentVersion(): number
   /** Whether the peer still waits for the state of its cluster. It then chooses its sources itself. */
   isJoining(): boolean
-  /** Whether it is joining, and a seed may still turn out to be a peer. */
+  /** Whether the peer is joining, and may still find another peer at the address of a seed. */
   awaitsSeeds(now: number): boolean
   /** Entries have arrived from a source. */
   progressed(now: number): void
-  /** This peer holds all that a source held when it was asked. */
+  /** Called when this peer has fetched all entries that a source held at the time of the request. */
   pulled(source: string, now: number): void
   /** A repair has brought entries, which other peers may lack too. */
   learned(now: number): void
@@ -57,13 +57,16 @@ export class Replication {
   readonly #pulling: Pulling
   readonly #retention: Retention
   readonly #copies: LogCopies
-  /** When the sums last matched, or were looked into. */
+  /** When the sums last matched, or a difference last started a repair. */
   #comparedAt = -Infinity
   #hasLearned = false
   #isLeaving = false
-  /** Whether the latest tick has left timers. Each peer is then at another point of them, so sums say nothing. */
+  /**
+   * Whether expiries were still due after the latest tick. Peers work through them at different speeds, so comparing
+   * sums would start needless repairs.
+   */
   #isExpiring = false
-  /** What the members were when the copies were last reviewed; see `Mesh.changes`. */
+  /** The value of `Mesh.changes` when the copies were last reviewed. */
   #meshChanges = -1
   #areRecordsKept = false
   #keptCheckAt = Infinity
@@ -97,7 +100,7 @@ export class Replication {
     return this.#areRecordsKept && this.#copies.areNeeded
   }
 
-  /** The sum for a digest; undefined: it would only make others fetch in vain. */
+  /** The sum for a digest. Undefined while a sum would only make other peers start useless repairs. */
   get sum(): number | undefined {
     const { values } = this.#store.sums
     return values === 0 || this.#isLeaving || this.#isExpiring || this.#parts.isJoining() ? undefined : values
@@ -130,12 +133,14 @@ export class Replication {
     if (this.#areRecordsKept) return this.#retention.postpone()
     const own = mesh.self.space as KeySpace
     const sent = this.#parts.sentVersion()
-    // Alone, or in a long burst, the own log would hold a second copy of everything.
+    // Drops sent records early. In a lone peer or a long burst, the own log would otherwise duplicate the tables.
     if (own.sharedBytes > (this.#isAlone ? 0 : config.maxBacklogBytes)) this.#store.slices.add(own.dropShared(sent))
     this.#retention.tick(now, (space) => (space === own ? sent : Infinity))
   }
 
-  /** This peer has written a record. Alone, it drops them during a burst, which is cheaper than all at its end. */
+  /**
+   * Called after an own write. A lone peer drops its log's records during a burst, which is cheaper than afterwards.
+   */
   wrote(own: KeySpace, now: number): void {
     this.logged(own, now)
     if (!this.#isAlone || own.sharedBytes < thresholds.broadcastBatchBytes || this.#isLeaving) return
@@ -165,8 +170,8 @@ export class Replication {
   }
 
   /**
-   * Whether the log of a live writer has the key of an entry, and will soon drop it. A repair that brought it now
-   * could overtake earlier entries. A peer that the log does not reach gets it from a later repair.
+   * Whether the log of a live writer has the key of an entry, and will soon drop it. A repair that brought the entry
+   * now could overtake earlier entries. A peer that the log does not reach gets the entry from a later repair.
    */
   #isInLog(table: Table, row: number): boolean {
     if (this.#areRecordsKept || this.#isLeaving) return false
@@ -177,18 +182,18 @@ export class Replication {
 
   // ---- reasons for a repair
 
-  /** A log has got a record. */
+  /** Called when a log has stored a record of a shared table. */
   logged(space: KeySpace, now: number): void {
     this.#now = now
     this.#retention.add(space, now)
   }
 
-  /** A record of a log has not arrived here with its value: it has expired on its way, or exceeds a limit. */
+  /** Starts a repair for a record that arrived without its value, because it expired in transit or exceeds a limit. */
   missed(owner: Member): void {
     if (owner.isLive && !readsOnlyLogs(owner)) this.#want(owner.name, { isDeep: false, bypassesLogs: true })
   }
 
-  /** A digest had this sum. With `knowsTheSame`, no write is on its way between the two peers. */
+  /** Compares a digest's sum with the own sum. With `knowsTheSame`, no write is in transit between the two peers. */
   compare(partner: Member, sum: number, knowsTheSame: boolean, now: number): void {
     const isEqual = sum === this.#store.sums.values
     if (isEqual) partner.editContact().heldChanges = this.#store.changes
@@ -198,7 +203,7 @@ export class Replication {
     if (!isEqual) this.#want(partner.name, { isDeep: false, bypassesLogs: this.#parts.mesh.isFull })
   }
 
-  /** A member is back that this peer held for dead. Logs no longer hold what was written meanwhile. */
+  /** Starts a repair from a member that was considered dead, because logs no longer hold the writes made meanwhile. */
   returned(member: Member): void {
     if (!readsOnlyLogs(member) && !this.#store.isEmpty) this.#want(member.name, { isDeep: true })
   }
@@ -207,12 +212,12 @@ export class Replication {
     if (!this.#isLeaving && (wish.isAwaited === true || !this.#parts.isJoining())) this.#pulling.want(source, wish)
   }
 
-  /** This peer joins, and needs all that a source holds. */
+  /** Fetches all entries of a source, for a peer that is joining. */
   fetch(source: string): void {
     if (!this.#pulling.isBusy && !this.#isLeaving) this.#pulling.want(source, { isDeep: true })
   }
 
-  /** A newcomer of release 1.1.0 asks for the list of logs. */
+  /** Copies the tables to the own log for a newcomer of release 1.1.0, which reads tables only from logs. */
   copyToLog(now: number): void {
     if (this.#isLeaving || this.#store.isEmpty) return
     this.#copies.copyAll(now)
@@ -276,7 +281,7 @@ export class Replication {
       case Step.groups:
         return this.#serving.onGroups(name, number, reader)
       case Step.held:
-        // An entry gets its proof with the signature of the log.
+        // Own entries get their proofs when the log is signed, so signing must come before sending.
         this.#parts.mesh.self.space?.sign()
         return this.#serving.onHeld(name, number, reader, now)
       case Step.buckets:
@@ -304,7 +309,7 @@ export class Replication {
     if (!isEqual && !this.#pulling.serves(sender.name, wish)) this.#want(sender.name, wish)
   }
 
-  /** The bytes that wait for a peer. */
+  /** Called with the number of bytes that are queued for a peer, so that a repair can send more when there is room. */
   backlog(peer: string, bytes: number, now: number): void {
     this.#serving.pump(peer, bytes, now)
   }

@@ -18,14 +18,14 @@ export function prefixOf(kind: TableKind, name: string): string {
 
 /** Least default of `maxSharedBytes`. */
 const sharedBytesDefault = 256 << 20
-/** The budgets for deletions, as shares of that limit. */
+/** The budgets for deletions, as shares of `maxSharedBytes`. */
 const budgetShares = [
   [State.ended, 1 / 32],
   [State.deleted, 1 / 4],
 ] as const
-/** Share of a budget that is free again when the deletions have exceeded it. */
+/** The share of a budget that an eviction frees, so that the next deletion does not start another eviction. */
 const evictedShare = 1 / 8
-/** About the most stamps that are sorted to find the oldest deletions. */
+/** Approximate size of the sample of stamps that is sorted to find the oldest deletions. */
 const sampledMax = 16_384
 /** Least time between two searches for deletions that have ended. */
 const sweepEveryMs = 10_000
@@ -41,7 +41,7 @@ export interface TableListener {
   evicted(count: number, budgetBytes: number): void
 }
 
-/** Sizes in bytes, and how many deletions went early. */
+/** Sizes in bytes, and how many deletions were evicted early. */
 export interface TableStats {
   readonly valueBytes: number
   readonly limitBytes: number
@@ -70,7 +70,7 @@ export class TableStore {
   readonly #provider: SignatureProvider | undefined
   readonly #parts: TableParts
   readonly #tables = new Map<string, Table>()
-  /** The same by kind. A later release may have further kinds. */
+  /** The tables by kind. A later release may have further kinds. */
   readonly #byKind: Record<string, Set<Table>> = { M: new Set(), C: new Set(), B: new Set() }
   #latest: Table | undefined
   #evicted = 0
@@ -103,7 +103,7 @@ export class TableStore {
     return this.#parts.authors.size === 0
   }
 
-  /** Whether timers are due that have not had their slice. */
+  /** Whether expiry timers are due and have not run yet. */
   isExpiring(now: number): boolean {
     return this.#parts.expiry.nextDue <= now
   }
@@ -145,7 +145,7 @@ export class TableStore {
     return table
   }
 
-  /** The table of a key in a log; undefined if it names none. */
+  /** The table that a log's key belongs to; undefined if the key names no table. */
   ofKey(source: Uint8Array, start: number, end: number): Table | undefined {
     const latest = this.#latest?.prefixBytes ?? noBytes
     let same = 0
@@ -167,7 +167,7 @@ export class TableStore {
 
   // ---- writing
 
-  /** The peer has started under a name. Its writes from before had none. */
+  /** Sets the peer's name at its start. Writes from before the first start get that name as their author. */
   named(name: string): void {
     const former = this.self
     if (former.name === name) return
@@ -192,13 +192,13 @@ export class TableStore {
   /** Merges a write whose key may come from the network. Returns whether it is the latest one of its key now. */
   merge(table: Table, write: Write, now: number): boolean {
     const { key, keyStart, keyEnd } = write
-    // Other keys may be malformed, or have a second encoding: a pair of surrogates, each on its own.
+    // A non-ASCII key is encoded again, or malformed bytes and split surrogate pairs could give one key two rows.
     if (isAscii(key, keyStart, keyEnd)) return table.merge(write, now)
     const bytes = encodeText(decodeText(key, keyStart, keyEnd))
     return table.merge({ ...write, key: bytes, keyStart: 0, keyEnd: bytes.length }, now)
   }
 
-  /** The peer that made a write. With certificates that is proven; without a proof it is the peer that sent it. */
+  /** The peer that made a write. With certificates, a write without a valid proof is attributed to its sender. */
   writerOf(table: Table, key: string, { author, proof, record }: Reading): string {
     if (this.#provider === undefined || author.sender === author.name) return author.name
     const stored = table.prefix + key
@@ -245,7 +245,7 @@ export class TableStore {
         this.#evicting.add(state)
         this.slices.add(this.#keepBudget(state, budgetBytes, now))
       }
-      // A program can delete without end in one turn.
+      // A program that keeps deleting within one turn lets no slice run, so the deletions would grow without bound.
       if (state === State.deleted && this.#parts.bytes[state] > 2 * budgetBytes) this.slices.finish()
     }
   }

@@ -6,7 +6,7 @@ export const bucketCount = 4_096
 const groupSize = 64
 const groupCount = bucketCount / groupSize
 
-/** As `mix32`, but signed: V8 would allocate each larger result, several times for each entry. */
+/** Like `mix32`, but signed. V8 would allocate a heap number for each large unsigned result. */
 export function mix(hash: number): number {
   const first = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b)
   const second = Math.imul(first ^ (first >>> 13), 0xc2b2ae35)
@@ -93,7 +93,7 @@ export class Sums {
     }
   }
 
-  /** Reads the groups of another peer, and writes the buckets of those that differ. */
+  /** Reads the groups of another peer, and writes the buckets of the groups that differ. */
   answerGroups(reader: Reader, writer: Writer): void {
     const isDeep = reader.u8() === 1
     for (let group = 0; group < groupCount; group++) {
@@ -106,7 +106,7 @@ export class Sums {
     }
   }
 
-  /** Reads that answer. Returns the buckets in which the other peer may have something new. */
+  /** Reads the output of `answerGroups`. Returns the buckets in which the other peer may have something new. */
   compareBuckets(reader: Reader, isDeep: boolean): Buckets {
     const buckets = new Buckets()
     while (reader.left > 0) {

@@ -32,9 +32,9 @@ export interface Write {
   start: number
   end: number
   author: Author
-  /** What the author's credential lacks of a proof. */
+  /** The part of the write's proof that follows the author's credential. */
   proof: Uint8Array | undefined
-  /** When the value ends, or the deletion; Infinity: never. */
+  /** When the value expires, or the deletion is forgotten; Infinity: never. */
   deadline: number
   isEnd: boolean
 }
@@ -42,7 +42,7 @@ export interface Write {
 /** The winning write of a key. */
 export interface Reading {
   readonly record: Uint8Array
-  /** On the clock of `now`; Infinity: it does not expire. */
+  /** When the write expires, on the clock of `now`; Infinity: never. */
   readonly deadline: number
   readonly state: State
   readonly author: Author
@@ -58,7 +58,7 @@ export interface TableParts {
   readonly sums: Sums
   /** Size of all entries, by state. */
   readonly bytes: [number, number, number]
-  /** A row has another write now. `hadValue`: its former one was a value. */
+  /** Called when a row holds a new write. `hadValue`: the replaced write was a value. */
   changed(table: Table, row: number, hadValue: boolean): void
 }
 
@@ -70,7 +70,7 @@ const cell = { keyHash: 0, fingerprint: 1, kind: 2, count: 3 } as const
  * writer. Merging is the same for a write of this peer, from a log and from a repair, in any order.
  */
 export class Table implements TimerOwner, RowOwner {
-  /** What its keys begin with in a log: a NUL, a letter for its kind, its name, a NUL. */
+  /** The prefix of the table's keys in a log: a NUL, a letter for its kind, its name, a NUL. */
   readonly prefix: string
   readonly prefixBytes: Uint8Array
   readonly name: string
@@ -78,27 +78,27 @@ export class Table implements TimerOwner, RowOwner {
   size = 0
   /** Rises with each change, so that a result computed from all keys can be kept. */
   changes = 0
-  /** How long the deletions hold that are made here. */
+  /** How long the deletions that this peer makes are kept. */
   deletionMs = deletionMsDefault
-  /** Whether the store keeps it when it is empty. */
+  /** Whether the store keeps the table when it is empty. */
   isPermanent = false
   /** Highest stamp of the deletions that were forgotten. Later writes must be above it. */
   floor = 0
   /** No deletion ends before this time. */
   sweepAt = Infinity
   changesUntilCheck = 0
-  /** The same for the deletions that the latest sweep has kept, and those made since it began. */
+  /** The next `sweepAt`: the first end among the deletions that the latest sweep has kept, or that were made since. */
   #nextSweepAt = Infinity
-  /** Whether its records with the flag `deleted` are its content: the deletions of believed keys. */
+  /** Whether records with the flag `deleted` count as values, as in the table of deletions of believed keys. */
   readonly #holdsMarks: boolean
   readonly #parts: TableParts
   readonly #seed: number
   readonly #index: KeyIndex
   readonly #heap: ValueHeap
   readonly #cells = new Column(3 * cell.count)
-  /** By row; 0: never. */
+  /** The deadline of each row; 0: never. */
   readonly #deadlines = new FloatColumn(7)
-  /** By row, for values with a deadline. Deletions are swept instead. */
+  /** The timer of each row whose value has a deadline. Deletions are swept instead. */
   readonly #timers = new RowTimers()
 
   constructor(prefix: string, parts: TableParts) {
@@ -117,7 +117,7 @@ export class Table implements TimerOwner, RowOwner {
     return this.#index.size
   }
 
-  /** Whether it has neither values nor deletions. */
+  /** Whether the table has neither values nor deletions. */
   get isEmpty(): boolean {
     return this.#index.size === 0
   }
@@ -140,7 +140,7 @@ export class Table implements TimerOwner, RowOwner {
     for (const row of this.rows()) if (this.#hasValue(row, now)) yield this.keyAt(row)
   }
 
-  /** The keys without those that are added meanwhile, and undefined for each deletion. */
+  /** Yields each key with a value, and undefined for each deletion. Keys that are added meanwhile are left out. */
   *walkKeys(now: number): Iterable<string | undefined> {
     for (const row of this.#index.rows(false)) yield this.#hasValue(row, now) ? this.keyAt(row) : undefined
   }
@@ -174,7 +174,7 @@ export class Table implements TimerOwner, RowOwner {
     this.#index.writeKey(row, writer)
   }
 
-  /** Writes the record of a row with its length, and in a signed table its proof. That makes no object. */
+  /** Writes the record of a row with its length, and in a signed table its proof. Allocates no object. */
   writeRecord(row: number, writer: Writer): void {
     this.#heap.point(pointer, row)
     const { chunk, offset, length } = pointer
@@ -262,7 +262,7 @@ export class Table implements TimerOwner, RowOwner {
   }
 
   #replace(row: number, write: Write): void {
-    // Otherwise an author with this one entry would lose its number, and get another.
+    // The author is retained first. Releasing its only entry would free its number, and `#put` would assign another.
     const author = this.#parts.authors.retain(write.author)
     this.#release(row)
     this.#put(row, write, this.keyHashAt(row))
@@ -287,7 +287,7 @@ export class Table implements TimerOwner, RowOwner {
       this.#heap.put(row, stored, 0, stored.length)
     } else this.#heap.put(row, source, start, end)
     if (deadline !== Infinity) {
-      // 0 stands for never.
+      // The column reads 0 as "never", so a deadline of 0 is stored as the next higher number.
       this.#deadlines.set(row, deadline || Number.MIN_VALUE)
       if (state === State.value) this.#timers.put(expiry.add(this, deadline, row))
       else this.#sweepBy(deadline)
@@ -320,7 +320,7 @@ export class Table implements TimerOwner, RowOwner {
     return { ...wholeWrite(key, record, author, deadline), proof, isEnd: state === State.ended }
   }
 
-  /** Gives the writes of one author to another: those from before the peer had a name. */
+  /** Moves all writes of `former` to `author`, for the writes that the peer made before it had a name. */
   reassign(former: Author, author: Author): void {
     for (const row of this.rows()) {
       if (this.authorAt(row) === former) this.#replace(row, { ...this.#writeAt(row), author })
@@ -403,5 +403,5 @@ function withProof(source: Uint8Array, start: number, end: number, proof: Uint8A
 }
 
 const scratch = new Writer()
-/** Points to one stored record after the other. */
+/** One reusable entry that points to a stored record, so that reading a row allocates nothing. */
 const pointer = new Entry(Kind.set, '', 0, 0)

@@ -193,7 +193,6 @@ export class Writer {
 /** Up to this size, a loop copies bytes faster than a view and `set`. */
 export const loopBytesMax = 48
 
-/** Copies a range. */
 export function copyBytes(source: BorrowedBytes, start: number, end: number, target: Uint8Array, at: number): void {
   assert(end <= source.length && at + end - start <= target.length, 'a copy lies within its source and its target')
   if (end - start > loopBytesMax) {
@@ -244,7 +243,7 @@ export class Reader {
   readonly end: number
   /** Number of skipped items that only a later release knows. */
   unknown = 0
-  /** That of `source`, whose getter takes as long as making a view. */
+  /** Caches `source.buffer`, whose getter takes as long as making a view. */
   #buffer: ArrayBufferLike | undefined = undefined
 
   constructor(source: Uint8Array, at = 0, end = source.length) {

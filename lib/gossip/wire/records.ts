@@ -53,11 +53,11 @@ export function writeRecord(writer: Writer, entry: Entry, previous: number, now:
   else writer.bytes(new Uint8Array(chunk.buffer, chunk.bytes.byteOffset + offset, length))
 }
 
-/** What stands for an entry that exceeds the limits of a receiver; undefined if it does not. */
+/** The omission to send in place of an entry that exceeds the receiver's limits; undefined if the entry fits. */
 export function omissionFor(entry: Entry, receiver: EntryLimits): Omission | undefined {
   const { keyPage, keyStart, keyEnd } = entry
   const keyBytesAtMost = keyPage === undefined ? 3 * entry.key.length : keyEnd - keyStart
-  // With its proof, the stored value is longer than the one that counts.
+  // Both sizes are upper bounds: `entry.length` includes the proof, which does not count towards the limit.
   if (entry.length <= receiver.maxValueBytes && keyBytesAtMost <= receiver.maxKeyBytes) return undefined
   if (keyPage !== undefined) entry.key = decodeText(keyPage, keyStart, keyEnd)
   if (entry.kind !== Kind.event && (entry.kind !== Kind.set || isOpening(entry.key))) return undefined

@@ -171,7 +171,7 @@ export class Sections {
     )
   }
 
-  /** Whether this peer joins, and has never known a new member: what its log holds may be from before this peer. */
+  /** Whether this peer first meets a member while joining. The member's log may then predate this peer's start. */
   #isFoundInJoin({ name, incarnation }: ReceivedSection, known: Member | undefined): boolean {
     if (!this.#mesh.isJoining) return false
     const isReturning = known === undefined && this.#mesh.isPast(identify(name, incarnation).id)

@@ -45,7 +45,9 @@ export class OutcomeStream {
     await connection.queues.ensure(this.#queue, this.#options)
   }
 
-  /** Warns if the stream was created with a shorter `keep`, as the broker cannot change that of an existing stream. */
+  /**
+   * Warns if the stream was created with a shorter `keep`, as the broker cannot change an existing stream's retention.
+   */
   async checkKeep(): Promise<void> {
     const kept = await this.#broker
       .persist((connection) => connection.queues.difference(this.#queue, this.#options, 'x-max-age'))

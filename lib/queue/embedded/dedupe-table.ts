@@ -7,11 +7,14 @@ import type { DedupedJob } from '../engine.js'
 import type { TypedTable } from './table.js'
 
 const version = 1
-/** A new id checks this many others. Ids are hashes, so about one entry in this many is left over. */
+/**
+ * Storing a new id checks this many other ids for finished jobs. Ids are hashes, so about one entry in this many is
+ * stale.
+ */
 const checkedMax = 4
 
 export interface LatestJob extends Pick<DedupedJob, 'token' | 'attempts' | 'expiresAt' | 'blob'> {
-  /** The job after which it begins. */
+  /** The job that must end before this job begins. */
   readonly earlier: string | undefined
 }
 

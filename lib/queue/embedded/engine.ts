@@ -182,7 +182,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
       for (;;) {
         const result = await this.#writer.write((ledger, now) => {
           const added = ledger.add(job, now)
-          // others may finish the job before this process knows that it is stored
+          // Another process may finish the job before this process learns of the commit.
           if (added !== 'dropped' && added !== 'again') this.#newTokens.add(token)
           return added
         })

@@ -17,7 +17,7 @@ export class ItemTable {
     this.#table = new TypedTable(table)
   }
 
-  /** @throws TelepathineError `ERR_QUEUE` if a later release stored it */
+  /** @throws TelepathineError `ERR_QUEUE` if a later release stored the item */
   get(store: string, key: string, now: number): Item | undefined {
     return itemOf(this.#table.get(['item', encode(store), encode(key)]), now)
   }
@@ -62,7 +62,7 @@ export class ItemTable {
     return this.#table.all(['lapse'], 1)[0]?.key[1] ?? Infinity
   }
 
-  /** Removes one page of expired items, which `further` makes longer. */
+  /** Removes one page of expired items, plus up to `further` items. */
   sweep(now: number, further: number): void {
     let bytesLeft = pageBytesMax * (1 + further / pageMax)
     for (const { key, value } of Array.from(this.#table.scan(['lapse'], ['lapse', now], pageMax + further))) {
@@ -76,7 +76,7 @@ export class ItemTable {
     const entries: TableEntry<'item'>[] = []
     const name = encode(store)
     let bytes = 0
-    // `g` sorts behind each hex digit
+    // `g` sorts after every hex digit, so the range covers all keys with the prefix.
     for (const entry of this.#table.scan(['item', name, encode(from)], ['item', name, `${encode(prefix)}g`])) {
       if (entries.length === pageMax || bytes >= pageBytesMax) return { entries, next: decode(entry.key[2]) }
       entries.push(entry)

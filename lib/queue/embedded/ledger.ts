@@ -36,7 +36,7 @@ export const priorityMax = 10
 const promotedMax = 1_000
 /** Most jobs of other services that one step of a list passes over. */
 const passedMax = 2_000
-/** The wait of a successor never expires. This time tells it from that of a job with `after`. */
+/** The wait of a successor never expires. This value distinguishes it from the wait of a job with `after`. */
 const successorExpiry = Number.MAX_VALUE
 
 export class Ledger {
@@ -62,7 +62,7 @@ export class Ledger {
 
   /**
    * Adds a job. `dropped` if a job with its key is known. `again` if only an outcome is known that may have expired:
-   * the next transaction removes more of those, so the caller tries again in it.
+   * the next transaction removes more expired outcomes, so the caller retries there.
    */
   add(added: NewJob, now: number): Exclude<AddResult, 'known'> | 'again' {
     const { token, isKeyed, after } = added
@@ -170,7 +170,7 @@ export class Ledger {
   requeue(held: HeldJob, attempt: number, delayMs: number, now: number): boolean {
     const job = this.#job(held.token)
     if (!this.#letGo(held) || job === undefined) return false
-    // so that a cancellation finds it among the delayed jobs
+    // The due time is stored with the job, so that a cancellation finds it among the delayed jobs.
     if (delayMs > 0) this.#table.put(['job', held.token], [job[0], job[1], job[2], job[3], now + delayMs])
     this.#wait(held.token, job, attempt, delayMs, now)
     return true
@@ -390,7 +390,7 @@ export class Ledger {
     this.#wait(token, job, row[1], 0, 0)
   }
 
-  /** Stores a job's final outcome with those that wait for it. */
+  /** Passes a job's final outcome to the jobs that wait for it. */
   #conclude(token: string, outcome: Uint8Array): void {
     this.#waits.remove(token)
     for (const waiter of this.#waits.conclude(token, isSuccess(outcome))) this.#wake(waiter)

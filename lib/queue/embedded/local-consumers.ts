@@ -226,7 +226,7 @@ export class LocalConsumers {
       if (!consumer.isTakeStale || this.#isHeld(held)) this.#deliver(consumer, held, isPaced)
       else this.#dropCancelled(held)
     }
-    // only now, as jobs that were settled during their delivery set `isTakeDue`
+    // Cleared only after the deliveries, because a job that is settled during its delivery sets `isTakeDue`.
     consumer.isTaking = false
     for (const resolve of consumer.onIdle.splice(0)) resolve()
     if (taken === undefined) this.#postpone(consumer, againMs)

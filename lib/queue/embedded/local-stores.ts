@@ -16,15 +16,18 @@ export interface LocalStoresParts {
 }
 
 /**
- * The stores as this process uses them. It plans a sweep for each expiry that it writes. It also looks for the first
- * one when it opens the queue and when another process leaves, so each item has a process that will remove it.
+ * The stores as this process uses them. It plans a sweep for each expiry that it writes. It also looks for the earliest
+ * expiry when it opens the queue and when another process leaves, so each item has a process that will remove it.
  */
 export class LocalStores implements Required<EngineStores> {
   readonly #parts: LocalStoresParts
   /** The expiry for which a sweep is planned. */
   #plannedFor = Infinity
   #cancel: (() => void) | undefined
-  /** Items with an expiry that were written during the last page of a sweep. The next page is that much longer. */
+  /**
+   * The number of expiring items written during a sweep's last page. The next page is that much longer, so that writers
+   * cannot outrun the sweep.
+   */
   #written = 0
   #isSweeping = false
   #isClosed = false
@@ -49,7 +52,7 @@ export class LocalStores implements Required<EngineStores> {
 
   readonly keys: EngineStores['keys'] = async (range) => {
     const { read, table, clock } = this.#parts
-    // a long listing must leave turns to the event loop
+    // Yields before each page, so that a long listing does not block the event loop.
     if (clock.simulated === undefined) await new Promise((resolve) => setImmediate(resolve))
     return read(() => table.keys(range, clock.wall()))
   }
@@ -95,7 +98,7 @@ export class LocalStores implements Required<EngineStores> {
     this.#isSweeping = true
     this.#written = 0
     try {
-      // always a transaction: a read would miss the items of one that is being committed
+      // Always a transaction, because a plain read would miss items that are being committed.
       for (let isBehind = true; isBehind;) {
         isBehind = await write((now) => {
           table.sweep(now, this.#written)

@@ -18,7 +18,7 @@ export class ValueTable {
     return row && valueOf(row)
   }
 
-  /** @throws TelepathineError `ERR_QUEUE` if a later release stored one of them */
+  /** @throws TelepathineError `ERR_QUEUE` if a later release stored one of the values */
   all(group: string): Map<string, EngineValue> {
     const entries = this.#table.all(['value', encode(group)])
     return new Map(entries.map(({ key: [, , key], value }) => [decode(key), valueOf(value)]))
@@ -30,7 +30,7 @@ export class ValueTable {
     return keys.filter((key) => key !== after).slice(0, limit)
   }
 
-  /** Returns the new revision, which is 0 after a removal; undefined if the value has another one than expected. */
+  /** Returns the new revision, which is 0 after a removal; undefined if the value has another revision. */
   replace(group: string, key: string, revision: number, bytes: Uint8Array | undefined): number | undefined {
     const place: ['value', string, string] = ['value', encode(group), encode(key)]
     const known = this.#table.get(place)
