@@ -29,10 +29,10 @@ export interface DedupedJob extends NewJob {
   /** A hash of the service and the user's id, with the characters of a token. */
   readonly id: string
   readonly replaces: boolean
-  /** Most attempts, and when the job expires in unix milliseconds. They show whether a waiting job can still begin. */
+  /** The job's limit of attempts, and its expiry in unix milliseconds. Both decide whether a waiting job can begin. */
   readonly attempts: number
   readonly expiresAt: number
-  /** The blob of its input. The engine removes it if the input is not stored, or is replaced later. */
+  /** The blob that holds the job's input. The engine removes the blob if the input is not stored, or is replaced. */
   readonly blob: string | undefined
 }
 
@@ -46,7 +46,7 @@ export interface DedupedJob extends NewJob {
  */
 export type AddResult = 'stored' | 'dropped' | 'known' | { readonly unknown: string }
 
-/** `bytes`: those of the job, if the engine is certain that no copy of it is left. */
+/** `bytes`: the job's record, if the engine is certain that no copy of the job is left. */
 export type DiscardResult = { readonly kind: 'missing' } | { readonly kind: 'discarded'; readonly bytes?: Uint8Array }
 
 /** The jobs that must succeed before another one begins. One that is unknown when that is stored counts as done. */
@@ -231,11 +231,11 @@ export interface EngineValues {
    * @param after an empty text for the first page
    */
   keys(group: string, after: string, limit: number): Promise<string[]>
-  /** Differs between a database and its copies, and changes when it moves. Empty if the server does not show that. */
+  /** Identifies the database. A copied or moved database has another value. Empty if the server does not reveal it. */
   place?(): Promise<string>
 }
 
-/** Whether a group of values has leases. On PostgreSQL, their reads and writes never wait behind other work. */
+/** Whether a group of values holds leases. On PostgreSQL, leases bypass other work, so load cannot make them expire. */
 export function isLeaseGroup(group: string): boolean {
   return group.endsWith('/leases')
 }
@@ -255,11 +255,11 @@ export interface Item extends ItemValue {
 /** `value` is undefined for a removal. */
 export interface ItemChange {
   readonly value: ItemValue | undefined
-  /** The revision that the key must have, with 0 for no value. Undefined accepts each. */
+  /** The revision that the key must have, with 0 for no value. Undefined accepts any revision. */
   readonly revision?: number
   /**
-   * Of a change that keeps losing: the unix time of its first try. If it loses again, the engine MAY reserve the key
-   * for its next try, ahead of all changes that began later.
+   * Set for a change that keeps conflicting: the unix time of its first try. After another conflict, the engine MAY
+   * reserve the key for this change's next try, ahead of all changes that began later.
    */
   readonly claim?: number | undefined
 }
@@ -284,7 +284,9 @@ export interface EngineStores {
   get(store: string, key: string): Promise<Item | undefined>
   /** The engine MUST NOT apply a change twice, nor refuse it because of its own earlier try. */
   change(store: string, key: string, change: ItemChange): Promise<ItemResult>
-  /** Calls `decide` within a transaction, so its change cannot conflict. The last call counts. */
+  /**
+   * Calls `decide` within a transaction, so its change cannot conflict. If `decide` runs again, its last result counts.
+   */
   changeInPlace?(store: string, key: string, decide: (found: Item | undefined) => ItemChange | undefined): Promise<void>
   /** One page of keys, in the order of their UTF-8. A page may be empty although others follow. */
   keys(range: ItemRange): Promise<{ readonly keys: readonly string[]; readonly next: string | undefined }>
@@ -369,7 +371,10 @@ export interface EngineDirectory {
   localAddress(): Promise<string | undefined>
 }
 
-/** What has changed in a queue. It only saves time: an engine that misses it finds the changes at its next look. */
+/**
+ * What has changed in a queue. A notice only saves time: an engine that misses a notice finds the changes at its next
+ * look.
+ */
 export interface QueueNotice {
   /** Services that may have jobs. */
   readonly services: readonly string[]
@@ -379,9 +384,12 @@ export interface QueueNotice {
   readonly locks: readonly string[]
   /** Whether a held job was cancelled. */
   readonly hasCancelled: boolean
-  /** Whether a transaction of this process may have added jobs. It is not sent to other peers. */
+  /** Whether a transaction of this process may have added jobs. This field is not sent to other peers. */
   readonly hasStaged?: boolean
-  /** Jobs of users' transactions that this process has stored despite an unknown predecessor. Not sent either. */
+  /**
+   * Jobs of users' transactions that this process has stored despite an unknown predecessor. This field is not sent to
+   * other peers.
+   */
   readonly orphans?: readonly { readonly service: string; readonly token: string; readonly unknown: string }[]
 }
 

@@ -2,10 +2,10 @@
 import { describe } from '../common/arguments.js'
 import { reportToAll } from '../common/warnings.js'
 
-/** `open`: it waits or runs. `unknown` counts as done. */
+/** The state of a predecessor. `open`: it waits or runs. `unknown` counts as done. */
 export type Fate = 'open' | 'dead' | 'done' | 'failed' | 'unknown'
 
-/** Reports a job that will run although its predecessor may have failed. As a loss, each such job is counted. */
+/** Reports a job that will run although its predecessor may have failed. Each such job is counted as a loss. */
 export function warnOfUnknown(service: string, token: string, unknown: string): void {
   reportToAll({
     code: 'ERR_OPTION',

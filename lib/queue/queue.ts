@@ -111,7 +111,7 @@ export class Queue {
    * Runs a function while this process holds a lock, which one process of the cluster holds at a time. Resolves to its
    * result.
    *
-   * If the process stands still, another one may get the lock before `signal` aborts here. Let the system that the
+   * If the process stalls, another process may get the lock before `signal` aborts here. Let the system that the
    * function writes to refuse a lower `token` than it has seen.
    *
    * @throws TelepathineError by rejection: `ERR_BUSY` if the lock was not free within `wait`; `ERR_ABORTED`,
@@ -145,8 +145,8 @@ export class Queue {
    * the copy.
    *
    * @param folder new or empty
-   * @throws TelepathineError by rejection: `ERR_OPTION` for another folder, and for servers, which have tools
-   * of their own; `ERR_QUEUE` if the copy cannot be written, or the queue is closed
+   * @throws TelepathineError by rejection: `ERR_OPTION` for any other folder, and for servers, which have tools of
+   *   their own; `ERR_QUEUE` if the copy cannot be written, or the queue is closed
    */
   async backup(folder: string): Promise<void> {
     if (typeof folder !== 'string' || folder === '') throw refuse('queue backup', folder, 'the path of a folder')
@@ -163,8 +163,8 @@ export class Queue {
   }
 
   /**
-   * Closes the queue, and returns the jobs that are held here to it. Stop its dispatchers first. Functions that hold
-   * locks are aborted, and have five seconds to end. So have the operations of stores that are under way.
+   * Closes the queue, and requeues the jobs that this process holds. Stop its dispatchers first. Functions that hold
+   * locks are aborted, and have five seconds to end. Running operations of stores also have five seconds.
    */
   async close(): Promise<void> {
     try {

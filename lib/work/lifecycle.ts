@@ -132,14 +132,16 @@ export class Lifecycle {
 
   #abort(): void {
     const { server, durable, port } = this.#board
-    // jobs first: one that fails because its call was aborted would lose an attempt
+    // Jobs are aborted first. A job that failed because its nested call was aborted would lose an attempt.
     durable?.consumers.abort()
     for (const service of server.ofUsers) server.abort(service)
     for (const { name } of this.#acting) reportAborted(port, 'leaders', name, 1)
     this.#resigning.clear()
   }
 
-  /** Ends leaders and jobs, then services, then layers, and last the calls made here, which the others may need. */
+  /**
+   * Ends leaders and jobs, then services, then layers, and last the calls made here, which all of those may still need.
+   */
   async #stop(grace: number): Promise<void> {
     const board = this.#board
     const { limit } = this.#caller
@@ -147,7 +149,7 @@ export class Lifecycle {
     const leaders = this.#resign()
     const ledLast = leaders.length === 0 ? undefined : settledWithin(board.port.clock, grace, leaders)
     const released = this.#queue.release(grace)
-    // otherwise the services are withdrawn before stop() returns
+    // Awaits only if needed, so that without jobs the services are withdrawn before `stop()` returns.
     if (released !== undefined) await released
     const services = [...this.#services]
     await Promise.all([...services.map((service) => this.#withdraw(service, grace)), ledLast])

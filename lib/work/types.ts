@@ -281,7 +281,8 @@ export interface EnqueueOptions {
   attempts?: number | undefined
   /**
    * Longest pause after the first failed attempt, in milliseconds; default 1,000. It doubles with each further failure,
-   * up to five minutes; a longer one stays as it is. The pause is random, from half of that time.
+   * up to five minutes; a longer `backoff` is not shortened. The actual pause is random, between half of that time and
+   * all of it.
    */
   backoff?: number | undefined
   /** 0, the default, to 10; higher priorities go first. Engines without priorities refuse others with `ERR_OPTION`. */

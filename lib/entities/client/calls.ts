@@ -31,7 +31,7 @@ export interface CallsParts {
 export class Calls {
   readonly service: string
   readonly #parts: CallsParts
-  /** By key, the calls under way that are large, or were made behind one of these. */
+  /** The number of pending calls for each key that must keep their order: large calls, and calls made after them. */
   readonly #ordered = new Map<string, number>()
   readonly #pending: KeyLimit
   #serial = 0
@@ -73,7 +73,7 @@ export class Calls {
     const { maxPending, maxPayloadBytes } = work.settings
     const { clock } = work.board.port
     this.checkRunning()
-    // the last host stays only for the methods that run; other callers could keep it for ever
+    // A stopping last host accepts only calls from running methods. Other callers could delay its stop for ever.
     if (
       routes.isLeaving &&
       placement.lastResort !== undefined &&
@@ -134,7 +134,7 @@ export class Calls {
         if (reply[0] !== Answer.moved) throw errorOf(reply, route.peer)
         routes.forget(lane, route)
         this.checkRunning(true)
-        // an owner that cannot open the entity must not be asked without a pause
+        // Retries pause, because an owner that cannot open the entity would otherwise be asked in a busy loop.
         if (attempt > 1) delayMs = pauseMs(clock.now() - beganAt)
       }
     } finally {

@@ -93,7 +93,7 @@ export class Listener<Event> implements EntityEvents<Event> {
     const { signal } = this.#ended
     const lane = laneOf(this.#key, false)
     const traveller = { serial: calls.nextSerial(), dueAt: Infinity, signal, delayMs: 0 }
-    // a listener outlasts the handler that has made it
+    // A listener must not be aborted with the handler that created it.
     return outsideHandler(async () => {
       for (const beganAt = clock.now(); !signal.aborted; await sleep(clock, pauseMs(clock.now() - beganAt), signal)) {
         let route = routes.known(lane)
@@ -103,7 +103,7 @@ export class Listener<Event> implements EntityEvents<Event> {
           return undefined
         }
         const request: Request = [Ask.listen, this.#key, route.token]
-        // the entity of a silent host moves, and its listeners must follow
+        // The stream ends when its host falls silent, because the entity then moves and the listener must follow.
         const stream = caller.stream(calls.service, request, { target: route.peer, signal }, true)
         if ((await nextOf(stream)) === true) return stream
         routes.forget(lane, route)

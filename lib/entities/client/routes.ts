@@ -12,7 +12,7 @@ import { Ask, type Request, servicesOf } from '../wire.js'
 /** A host that does not answer in this time is asked again, or the next proposed one. */
 const locateMs = 2_000
 
-/** The calls of methods have routes of their own, as a shard that closes may still take them. */
+/** Calls made inside a method have separate routes, because a closing shard may still accept such calls. */
 export function laneOf(key: string, isNested: boolean): number {
   return shardOf(key) + (isNested ? shardCount : 0)
 }
@@ -145,7 +145,7 @@ export class Routes {
       if (typeof answer === 'object') {
         while (waiters.size > 0) {
           for (const waiter of [...waiters].sort((a, b) => a.serial - b.serial)) waiter.found(answer)
-          // the waiters resume in a microtask, and a new call must not find the route before that
+          // The waiters resume in a microtask. A new call that found the route earlier would overtake them.
           await Promise.resolve()
         }
         this.#routes[lane] = answer

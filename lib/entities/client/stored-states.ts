@@ -36,7 +36,10 @@ async function fromOneHost(parts: ClientParts, request: Request): Promise<string
   return undefined
 }
 
-/** Asks twice: a shard that moves may reach its host after that one's answer, and leave the other before its answer. */
+/**
+ * Asks all hosts twice. One round can miss a moving shard, if its new host answers before the move and its old host
+ * after it.
+ */
 async function fromAllHosts(parts: ClientParts, request: Request): Promise<string[] | undefined> {
   const askAll = () => Promise.all(parts.placement.servers.map(({ peer }) => ask(parts, peer, request)))
   const [first, second] = [await askAll(), await askAll()]

@@ -7,12 +7,12 @@ import type { TableStore } from './store.js'
 import { EntryReader, type TableSums } from './stream.js'
 import { bucketCount, bucketOf, Buckets } from './sums.js'
 
-/** A source that sends nothing for so long is given up. It may only be slow, so its next pull waits twice as long. */
+/** A pull is given up after this much silence. The source may only be slow, so its next pull waits twice as long. */
 const silenceMsMin = 3_000
 const silenceMsMax = 96_000
 /** Pause before a source that was busy is asked again. */
 const busyMs = 100
-/** Bound on the sources that wait for their turn without a need to hear back. */
+/** Most sources that wait for a pull. A leaving source is always added, because it waits for a confirmation. */
 const waitingMax = 4
 /** Largest batch: one value of the highest `maxValueBytes`. */
 const batchBytesMax = 2 ** 30 + (1 << 20)
@@ -21,11 +21,14 @@ const batchBytesMax = 2 ** 30 + (1 << 20)
 export interface Wish {
   /** Whether deletions are compared too. */
   readonly isDeep: boolean
-  /** Whether it also needs the entries that are still in logs, because those do not bring them. A deep one does. */
+  /**
+   * Whether to fetch entries that are still in logs too, because those logs will not deliver them to this peer. A deep
+   * pull always fetches them.
+   */
   readonly bypassesLogs?: boolean
-  /** Whether the source has offered them. It needs no offer in return. */
+  /** Whether the source has offered the entries, and so needs no offer in return. */
   readonly isOffered?: boolean
-  /** Whether the source leaves, and waits until this peer holds them. */
+  /** Whether the source is leaving, and waits until this peer holds its entries. */
   readonly isAwaited?: boolean
 }
 
@@ -38,7 +41,7 @@ interface Pull {
   /** Buckets that are left for a further round. */
   rest: Buckets | undefined
   activeAt: number
-  /** Whether its request is still being written, so that the source cannot answer. */
+  /** Whether the request is still being written. The source cannot answer yet, so its silence does not count. */
   isListing?: boolean
 }
 
@@ -53,7 +56,9 @@ export interface PullingParts {
   finished(source: string, wish: Wish, sums: TableSums | undefined, now: number): void
 }
 
-/** The receiver's side of repairs. It asks one source at a time, because the next would send the same again. */
+/**
+ * The receiver's side of repairs. It asks one source at a time, because a second source would send the same entries.
+ */
 export class Pulling {
   readonly #parts: PullingParts
   readonly #waiting = new Map<string, Wish>()
@@ -106,7 +111,7 @@ export class Pulling {
     if (this.#current?.source === source) this.#current = undefined
   }
 
-  /** This peer leaves. */
+  /** Drops all pulls, because this peer leaves. */
   clear(): void {
     this.#waiting.clear()
     this.#current = undefined

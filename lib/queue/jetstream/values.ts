@@ -45,7 +45,10 @@ export class StreamValues implements EngineValues {
     })
   }
 
-  /** The server has no ranges of subjects, so each page asks for all of the group. Removed values have subjects too. */
+  /**
+   * NATS cannot list a range of subjects, so each page requests all subjects of the group. Removed values keep their
+   * subjects, so each value is read too.
+   */
   keys(group: string, after: string, limit: number): Promise<string[]> {
     return this.#call(async () => {
       const start = this.#subject(group, encodeName(after))

@@ -36,7 +36,10 @@ export class StreamWaits {
     this.#parts = parts
   }
 
-  /** Links a job to its open predecessors, and stores a failure that one has already. Resolves to an unknown one. */
+  /**
+   * Links a job to its open predecessors, and records a predecessor that has already failed. Resolves to the token of
+   * an unknown predecessor, if there is one.
+   */
   async link(waiter: Waiter, tokens: readonly string[]): Promise<string | undefined> {
     const id = idOf(waiter)
     let unknown = tokens.find((token) => token === waiter.token)
@@ -55,7 +58,10 @@ export class StreamWaits {
     return unknown
   }
 
-  /** Looks at the predecessors of a linked job. `wasWaiting`: whether it cannot have begun before. */
+  /**
+   * Looks at the predecessors of a linked job. `wasWaiting`: whether the job still had links, and so cannot have begun
+   * before.
+   */
   async check(waiter: Waiter): Promise<{ readonly readiness: Readiness; readonly wasWaiting: boolean }> {
     const id = idOf(waiter)
     const links = await this.#links(id)
@@ -100,7 +106,10 @@ export class StreamWaits {
     return 'ready'
   }
 
-  /** Reads in the order in which a job moves. A revived one moves back, so the jobs are read again at the end. */
+  /**
+   * Reads the streams in the order in which a job moves, so that a moving job is not missed. A revived job moves back,
+   * so the open jobs are read again at the end.
+   */
   async #fateOf(token: string): Promise<Fate> {
     const { messages, isOpen } = this.#parts
     if (await isOpen(token)) return 'open'

@@ -48,7 +48,7 @@ export function poolUrl({ options }: DatabasePool): string {
   return connectionString.startsWith('postgres') ? shownUrl(connectionString) : 'postgres://'
 }
 
-/** Options by which a pool reaches its database. A client shows the first ones with the defaults of `pg` applied. */
+/** The options by which a pool reaches its database. These are read from a client, which applies `pg`'s defaults. */
 const resolvedOptions = ['host', 'port', 'database', 'user', 'password', 'ssl']
 const otherOptions = [
   'connectionString',
@@ -63,7 +63,7 @@ const otherOptions = [
 export function configOf(pool: DatabasePool): object | undefined {
   const options = pool.options as Readonly<Record<string, unknown>>
   const { Client } = pool as { readonly Client?: new (options: object) => Readonly<Record<string, unknown>> }
-  // the pools of other drivers, such as Neon's, bring a client of their own
+  // Other drivers, such as Neon's, have their own client class, which cannot be copied to a thread.
   if (Client?.name !== 'Client' || ['Client', 'stream', 'onConnect'].some((name) => options[name])) return undefined
   const client = new Client(options)
   return copyOf([
@@ -78,11 +78,11 @@ export interface Driver {
   readonly Pool: new (options: object) => DatabasePool
 }
 
-/** `pg` if the program has loaded it. Otherwise the program cannot have changed its defaults. */
+/** The module `pg`, if the program has loaded it. If not, the program cannot have changed the module's defaults. */
 export function loadedDriver(): Driver | undefined {
   try {
     const load = createRequire(import.meta.url)
-    // a bundler would look for a literal name, and refuse the package without it
+    // The name is computed, because a bundler would resolve a literal name and fail where `pg` is not installed.
     return load.cache[load.resolve(['p', 'g'].join(''))]?.exports as Driver | undefined
   } catch {
     return undefined
@@ -102,7 +102,7 @@ function copyOf(options: readonly unknown[][]): object | undefined {
   }
   const { ssl } = config
   if (typeof ssl === 'object' && ssl?.secureContext !== undefined) return undefined
-  // `pg` hides the key from copies
+  // `pg` makes the private key non-enumerable, so a clone would lose it.
   if (typeof ssl === 'object' && ssl !== null) config.ssl = { ...ssl, key: ssl.key }
   try {
     return structuredClone(config)

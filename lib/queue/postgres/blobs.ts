@@ -3,7 +3,7 @@ import type { Functions } from './database.js'
 import { sentBytesMax } from './sql/define.js'
 import { bytesOf, type Hex, type Installed } from './wire.js'
 
-/** What a statement adds to the arguments of a blob: the number of a further piece, or how many of those it has. */
+/** One statement's part of a blob. A further piece has its number; the first bytes have the count of further pieces. */
 export type Piece = readonly [place: { readonly piece: number } | { readonly pieces: number }, bytes: Uint8Array]
 
 /** The pieces of a blob, in the order of their statements. The first bytes come last, and make the blob visible. */

@@ -1,12 +1,12 @@
 import { rowsMax, sentBytesMax } from './sql/define.js'
 
-/** About the JSON around the bytes of an item. */
+/** Approximate size of the JSON around the bytes of an item. */
 const itemBytes = 128
 
 /** A call of the engine that waits for its statement. */
 export interface Call<Item, Result> {
   readonly item: Item
-  /** What it adds to a statement. */
+  /** The size that the call adds to a statement. */
   readonly bytes: number
   readonly resolve: (result: Result) => void
   readonly reject: (error: unknown) => void
@@ -29,7 +29,7 @@ export class Calls<Item, Result> {
   /**
    * Removes the oldest calls, as many as fit into a statement.
    *
-   * @param keyOf of calls with the same key, all but the first stay for a later statement
+   * @param keyOf a call that repeats an earlier call's key waits for a later statement
    */
   take(keyOf?: (item: Item) => string): Call<Item, Result>[] {
     const taken: Call<Item, Result>[] = []
@@ -52,13 +52,13 @@ export class Calls<Item, Result> {
     this.#waiting.unshift(...calls)
   }
 
-  /** Rejects the calls of a failed statement, and those that wait: they would wait for one more time limit. */
+  /** Rejects the calls of a failed statement, and the waiting calls, which would otherwise sit out another timeout. */
   fail(taken: readonly Call<Item, Result>[], error: unknown): void {
     for (const { reject } of [...taken, ...this.#waiting.splice(0)]) reject(error)
   }
 }
 
-/** The first items, without a look at the others. */
+/** The first `count` items, without iterating over the rest. */
 export function firstOf<Item>(items: Iterable<Item>, count: number): Item[] {
   const first: Item[] = []
   for (const item of items) if (first.push(item) === count) break

@@ -6,7 +6,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { messageOf } from '../../common/thrown.js'
 import { watchStandby } from './standby.js'
 
-/** Time that a statement has. A connection has as long to open, unless its pool sets another time. */
+/** Time limit of a statement. It also limits opening a connection, unless the pool sets its own limit. */
 export const statementMs = 5_000
 /** Time that the server has to confirm the end of a connection. */
 const closingMs = 1_000
@@ -32,11 +32,11 @@ export class Connection {
    */
   static async open(pool: Pool, mark: string, broke: (connection: Connection) => void): Promise<Connection> {
     const limitMs = connectMsOf(pool.options)
-    // a lent client that breaks emits an error, perhaps before a promise could resolve
+    // A callback attaches the error listener at once. With a promise, the client could emit an unhandled error first.
     const opening = new Promise<Connection>((resolve, reject) => {
       pool.connect((error, client) => (client ? resolve(new Connection(client, mark, broke)) : reject(error)))
     })
-    // the pool may have a timer of the same length, whose message names no time
+    // The pool's own timeout may fire first. Its message names no duration, so the error below replaces it.
     const connection = await within(aliveTimers, limitMs, opening).catch((error: unknown) => {
       if (!/connection timeout|when trying to connect|timeout expired/.test(messageOf(error))) throw error
     })
@@ -53,7 +53,7 @@ export class Connection {
     this.#checkStandby = watchStandby(client)
   }
 
-  /** The id of the server process. A pooler makes one up. */
+  /** The id of the server process. Behind a pooler, the id is made up. */
   get pid(): number {
     return Math.trunc(Number((this.#client as { readonly processID?: number | null }).processID)) || 0
   }
@@ -78,7 +78,10 @@ export class Connection {
     this.#client.off('error', this.#broke).release()
   }
 
-  /** PostgreSQL closes the socket of an idle connection when its process has ended. Resolves then, or soon. */
+  /**
+   * Closes the connection, and waits up to `closingMs` for the socket to end. For an idle connection, that end shows
+   * that the server process has exited.
+   */
   async close(): Promise<void> {
     if (this.#isOver) return
     this.#isOver = true

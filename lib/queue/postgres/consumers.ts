@@ -8,7 +8,7 @@ import { linkBytes, rowsMax } from './sql/define.js'
 import { lookMs, type StepPart, type Steps } from './steps.js'
 import { bytesOf, type Change, type DeliveryKey, type Hex, type StepArguments, type StepEvents, toHex } from './wire.js'
 
-/** A long search is repeated after a millisecond for this many index entries, so it takes a small share of the time. */
+/** A long search is repeated only after a pause of 1 ms per this many index entries, so it cannot load the server. */
 const passedPerMs = 50
 
 interface Consumer {
@@ -18,16 +18,18 @@ interface Consumer {
   readonly deliver: (delivery: Delivery) => void
   /** Its jobs, and those that a stopped consumer of its service still holds. */
   readonly held: Set<HeldJob>
-  /** Parked jobs that have used a start of a rate limit. Further jobs would all begin at once, when there are slots. */
+  /**
+   * Parked jobs that have used a start of a rate limit. If more were taken, all would begin at once when slots free up.
+   */
   readonly pacedParked: Set<HeldJob>
   isStopped: boolean
   cancelTimer?: () => void
-  /** While an old snapshot makes a search from the start long: where searches begin, and until when. */
+  /** Where searches begin, and until when. Set while an old snapshot makes a search from the start slow. */
   shortcut?: { readonly floors: readonly number[]; readonly until: number }
 }
 
 interface HeldJob {
-  /** Of the delivery. */
+  /** The id of the delivery. */
   readonly id: number
   readonly key: DeliveryKey
   readonly holder: Holder
@@ -51,7 +53,7 @@ export class Consumers implements StepPart {
   readonly #byService = new Map<Hex, Set<Consumer>>()
   /** Consumers for which the database may have jobs. */
   readonly #woken = new Set<Consumer>()
-  /** By the id of the delivery. */
+  /** The held jobs, by the id of their delivery. */
   readonly #held = new Map<number, HeldJob>()
   readonly #changes = new Calls<HeldChange, Answer>()
   #sent: readonly Call<HeldChange, Answer>[] = []
@@ -103,7 +105,9 @@ export class Consumers implements StepPart {
     for (const consumer of this.#all()) this.#wake(consumer)
   }
 
-  /** Changes a held job. Does nothing if its delivery has ended. @param links the most that it reads */
+  /**
+   * Changes a held job, unless its delivery has ended. `links` is the most links to predecessors that the change reads.
+   */
   async change({ id }: Delivery, change: Change, links = 0): Promise<Answer> {
     const job = this.#held.get(id)
     if (job === undefined) return undefined
@@ -112,7 +116,7 @@ export class Consumers implements StepPart {
     return this.#changes.add({ job, change }, 'outcome' in change ? change.outcome.length / 2 : links * linkBytes)
   }
 
-  /** Whether a delivery has used a start of a rate limit. True only once. */
+  /** Clears the mark that a delivery has used a start of a rate limit. Returns whether the mark was set. */
   unpace({ id }: Delivery): boolean {
     const job = this.#held.get(id)
     const wasPaced = job?.isPaced === true
@@ -174,7 +178,7 @@ export class Consumers implements StepPart {
         job.holder.keys.delete(job.key)
       }
       if (change.kind !== 'park') job.consumer.pacedParked.delete(job)
-      // the dispatcher must not remove the blob of a dead letter
+      // The call is rejected, because after a success the dispatcher would remove the blob that the dead letter needs.
       if (given === 'dead') reject(new TelepathineError('ERR_PEER_LOST', `${job.key.token} has become a dead letter`))
       else resolve(given)
     }
@@ -185,7 +189,7 @@ export class Consumers implements StepPart {
     holder: Holder,
     { job: jobs = [], later = [], ready = [], floors = [] }: StepEvents,
   ): void {
-    // the takers have looked after all that this step made ready
+    // The step's own consumers searched after these jobs became ready, so only the other consumers are woken.
     const served = new Set(takers)
     for (const [service] of ready) {
       for (const consumer of this.#byService.get(service) ?? []) if (!served.has(consumer)) this.#woken.add(consumer)
@@ -196,11 +200,11 @@ export class Consumers implements StepPart {
       const now = systemClock.now()
       const until = passed === null ? (consumer.shortcut?.until ?? now) : now + Math.min(passed / passedPerMs, lookMs)
       consumer.shortcut = { floors: found, until }
-      // a job that came back may wait below the floors
+      // A requeued job may wait below the floors, so the consumer searches again when the shortcut ends.
       if (passed === null) pauses.set(at, Math.max(0, Math.ceil(until - now)))
     }
     for (const [at, ms] of later) pauses.set(at, Math.min(ms, pauses.get(at) ?? ms))
-    // those that got no jobs come first in the next step
+    // Consumers that got no jobs come first in the next step, so that busy consumers cannot starve them.
     const fed = new Set(jobs.map(([at]) => at))
     for (const [at, ms] of [...pauses].sort(([one], [other]) => Number(fed.has(one)) - Number(fed.has(other)))) {
       const consumer = takers[at] as Consumer

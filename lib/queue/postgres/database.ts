@@ -7,17 +7,17 @@ import type { Installed } from './wire.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Time of a statement of version 1 that returns all pages at once. */
+/** Time limit of a statement with the functions of version 1, which return all pages at once. */
 const longStatementMs = 30_000
-/** A statement has another millisecond for this many bytes of arguments. */
+/** A statement's time limit grows by 1 ms for this many bytes of arguments. */
 const bytesPerMs = 1_000
 
 const deadlock = '40P01'
 const serializationFailure = '40001'
-/** The second setting frees the rows of a process that stands still before its commit. */
+/** The idle timeout releases the row locks of a process that stalls before its commit. */
 const begin = `begin isolation level read committed; set local idle_in_transaction_session_timeout = ${statementMs}`
 
-/** The last row of a page that is not the last one. */
+/** The row that ends a page if another page follows. It holds the arguments of the next call. */
 interface NextPage {
   readonly next: object
 }
@@ -43,7 +43,7 @@ export class Database {
     this.#isStrict = isStrict
   }
 
-  /** Of the functions that this process calls. */
+  /** The version of the SQL functions that this process calls. */
   get version(): number {
     return this.#installed.version
   }
@@ -79,7 +79,7 @@ export class Database {
         if (version === 1) return await this.#callFirstVersion(query, name, values)
         return String((await query(`call ${schema}.call_${version}('${name}', $1, $2, null)`, values))[0]?.[0])
       } catch (error) {
-        // both have rolled the statement back
+        // A serialization failure and a deadlock both roll the statement back, so repeating it is safe.
         if (codeOf(error) === serializationFailure && !this.#isStrict) this.#isStrict = true
         else if (codeOf(error) !== deadlock) throw error
         log('repeating %s: %O', name, error)

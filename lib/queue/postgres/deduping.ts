@@ -8,12 +8,12 @@ import { dedupedArgument, type Installed, type StepArguments, type StepEvents } 
 
 /** Most ids in a step. */
 const idsMax = 200
-/** About the JSON around the bytes of a job, which travel as hex. */
+/** Approximate size of the JSON around the bytes of a job, which travel as hex. */
 const jsonBytes = 200
-/** A locked job is tried again after a pause that doubles from the first to the second. */
+/** A locked job is retried after a pause that doubles from `lockedMs` to `lockedMsMax`. */
 const lockedMs = 2
 const lockedMsMax = 250
-/** With many locked jobs, the longest pause is this long for each, so that their tries leave time for other work. */
+/** The longest pause grows by this much for each locked job, so that their retries leave time for other work. */
 const pauseMsPerJob = 10
 
 /** The calls for one id, oldest first. */
@@ -23,7 +23,7 @@ interface IdCalls {
   pauseMs: number
 }
 
-/** The pause before the next try of a job that another transaction has locked. @param count of such jobs */
+/** The pause before retrying a job that another transaction has locked. `count` is the number of locked jobs. */
 export function nextPauseMs(lastMs: number, count: number): number {
   return Math.min(Math.max(lockedMs, 2 * lastMs), Math.max(lockedMsMax, pauseMsPerJob * count))
 }
@@ -107,7 +107,7 @@ export class Deduping implements StepPart {
   }
 }
 
-/** One job with the effect of the first `count` calls. A job with a blob goes alone, so that the blob is removed. */
+/** Merges the first `count` calls into one job. A job with a blob is never merged, or its blob would be left behind. */
 function merge(calls: IdCalls['calls']): { readonly count: number; readonly job: DedupedJob } {
   const blobAt = calls.findIndex(({ item }) => item.blob !== undefined)
   const jobs = calls.slice(0, blobAt < 0 ? undefined : Math.max(blobAt, 1)).map(({ item }) => item)

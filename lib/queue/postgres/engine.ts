@@ -113,7 +113,7 @@ export class PostgresEngine implements Engine {
   readonly #outcomes: Outcomes
   readonly #locks: Locks
   readonly #listeners = new Set<(notice: QueueNotice) => void>()
-  /** Calls besides steps that are under way. */
+  /** The running statements that are not steps. `close` waits for them. */
   readonly #calls = new Set<Promise<unknown>>()
   readonly #joined = new Set<string>()
   /** How many cancellations wait for a job that another transaction has locked. */
@@ -190,7 +190,7 @@ export class PostgresEngine implements Engine {
 
   async add(job: NewJob): Promise<AddResult> {
     if (job.after === undefined || this.setup.version > 1) return this.#add(job)
-    // the functions of release 1.2.0 report no unknown predecessor
+    // The functions of release 1.2.0 report no unknown predecessor, so each predecessor is looked up first.
     const { tokens } = job.after
     const known = await Promise.all(tokens.map((token) => this.#has(token)))
     const [result, unknown] = [await this.#add(job), tokens[known.indexOf(false)]]
@@ -199,7 +199,7 @@ export class PostgresEngine implements Engine {
 
   #add(job: NewJob): Promise<AddResult> {
     this.#ifOpen(this.#steps).request()
-    // a consumer of this process takes the job in the same step
+    // Waking a consumer of this process lets it take the job in the step that adds it.
     this.#consumers.wake(toHex(job.service))
     return this.#additions.add(job)
   }
@@ -279,7 +279,7 @@ export class PostgresEngine implements Engine {
     this.#locks.close(closedError())
     await Promise.all([this.#steps.close(closedError()), settledWithin(aliveTimers, statementMs, [...this.#calls])])
     await this.#lease.close()
-    // if this fails, the end of the lease does the same
+    // If this fails, another process evicts this process when its lease ends.
     await this.#database.pages('evict', { process: this.#lease.process, why: 'closed' }).then(
       (rows) => this.#publish(eventsOf(rows)),
       (error: unknown) => log('%O', error),
@@ -378,7 +378,7 @@ export class PostgresEngine implements Engine {
 
   /** Passes the events of a statement on to other processes. Returns them as a notice. */
   #publish({ ready = [], settled = [], freed = [], aborted = [], orphan = [], added, again }: StepEvents): QueueNotice {
-    // the callers of this step's own jobs get the result of `add`
+    // Orphans that this step added are left out, because `add` already reports them to its callers.
     const orphans = orphan.filter(([, id]) => id < (added?.[0]?.[0] ?? Infinity))
     const notice = {
       services: [...new Set(ready.map(([service]) => textOf(service)))],

@@ -29,7 +29,7 @@ function keysOf({ select }: Functions): EngineValues['keys'] {
   const literal = (text: string): string => `decode('${Buffer.from(text).toString('hex')}', 'hex')`
   const list = batched(async (ranges: KeyRange[]) => {
     const given = ranges.map(({ group, after, limit }, at) => `(${at}, ${literal(group)}, ${literal(after)}, ${limit})`)
-    // whatever the statistics say, only the index keeps the work within the limit
+    // With misleading statistics the planner would scan or sort the whole group. These settings force the index.
     const rows = await select(
       'keys',
       `set local enable_sort = off; set local enable_seqscan = off; set local jit = off;
@@ -43,7 +43,10 @@ function keysOf({ select }: Functions): EngineValues['keys'] {
   return (group, after, limit) => list({ group, after, limit }, limit * keyBytes)
 }
 
-/** Without the server's identifier, roles with and without the right to read it would disagree. */
+/**
+ * The identity of the database. Empty if this role may not read the server's identifier, because roles with different
+ * rights would otherwise disagree about the same database.
+ */
 async function placeOf({ call, version }: Functions): Promise<string> {
   const [place = ''] = version === 1 ? [] : await call<string>('place', {})
   return /^-?\d{15,} /.test(place) ? place : ''
@@ -65,7 +68,7 @@ function accessOf({ call }: Functions, staged: () => void) {
 }
 
 /**
- * @param forLeases on the lane of the leases
+ * @param forLeases the same functions, on the connection that is reserved for leases
  * @param staged called when jobs were added to the inbox
  */
 export function entriesOf(

@@ -3,14 +3,14 @@ import { bytesMax, rowsMax } from './sql/define.js'
 
 /**
  * Like `batched`, for calls in groups. Calls of all groups share a statement. If they do not fit, the groups take
- * turns, so the backlog of one does not hold up the others.
+ * turns, so the backlog of one group does not hold up the others.
  *
  * @param run resolves to the results of the first items. The others go into a later statement
  */
 export function batchedInTurns<Item, Result>(
   run: (items: Item[]) => Promise<Result[]>,
 ): (group: string, item: Item, bytes: number) => Promise<Result> {
-  /** In the order of their turns. A group stays here during its statement. */
+  /** The groups, in the order of their turns. A group stays here while its statement runs. */
   const groups = new Map<string, Calls<Item, Result>>()
 
   const runOne = async (): Promise<void> => {

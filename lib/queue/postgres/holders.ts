@@ -1,12 +1,13 @@
 /**
- * The database finds held jobs only by their holder, so a statement that looks for them reads all of that holder. A
- * process therefore spreads very many jobs over several holders, whose ids differ from its own in the last four digits.
+ * The database finds held jobs only by their holder, so a statement that looks for a held job reads all jobs of its
+ * holder. A process therefore spreads very many jobs over several holders, whose ids differ from its own in the last
+ * four digits.
  */
 import { randomUUID } from 'node:crypto'
 import type { DeliveryKey, StepArguments } from './wire.js'
 
 export interface Holder {
-  /** Undefined for the first, which has the id of the process. */
+  /** Undefined for the first holder, which uses the id of the process. */
   readonly id: string | undefined
   readonly keys: Set<DeliveryKey>
 }
@@ -19,7 +20,10 @@ export function newProcessId(): string {
   return holderId(randomUUID(), 0)
 }
 
-/** The holders of one process. An empty one stays, as the database may have jobs of it that this process lacks. */
+/**
+ * The holders of one process. An empty holder is kept, because the database may list jobs under it that this process
+ * does not know.
+ */
 export class Holders {
   readonly #process: string
   readonly #jobsMax: number

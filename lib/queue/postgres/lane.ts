@@ -2,7 +2,7 @@ import { type Deferred, deferred } from '../../common/async/wait.js'
 import { type Connection, queueError } from './connection.js'
 import { DroppedError, type Seat } from './seats.js'
 
-/** After a failure that took this long, the statements that wait fail too if each would take as long. */
+/** After a failure that took this long, waiting statements fail too, instead of each timing out in turn. */
 const slowFailureMs = 1_000
 
 /** The statements that take turns on one seat. Every failure is `ERR_QUEUE`. */
@@ -18,7 +18,7 @@ export class Lane {
 
   /**
    * Lends the connection. The time limit begins with the caller's turn, so a burst of calls is only slow. The kinds
-   * take turns, so a burst of one does not hold up the others.
+   * take turns, so a burst of one kind does not hold up the others.
    */
   async use<T>(kind: string, limitMs: number, act: (connection: Connection) => Promise<T>): Promise<T> {
     if (this.#isBusy) {
@@ -35,7 +35,7 @@ export class Lane {
     } catch (cause) {
       const error = queueError(cause)
       if (performance.now() - beganAt > slowFailureMs && !(cause instanceof DroppedError)) {
-        // an error of the server, such as a lock timeout, says nothing about other kinds
+        // An error from the server, such as a lock timeout, fails only waiting statements of the same kind.
         for (const failed of isFromServer(cause) ? [kind] : this.#waiting.keys()) {
           for (const { reject } of this.#waiting.get(failed) ?? []) reject(error)
           this.#waiting.delete(failed)

@@ -21,7 +21,7 @@ export class Lease {
   readonly #database: Database
   readonly #endangered: () => void
   #term = 0
-  /** On the monotonic clock. */
+  /** Until when this process relies on its lease, on the monotonic clock. */
   #holdsUntil = -Infinity
   #renewing: Promise<unknown> | undefined
   #isClosed = false
@@ -34,7 +34,10 @@ export class Lease {
     this.#endangered = endangered
   }
 
-  /** The same number at two moments proves that the lease has lasted between them. Undefined while it is in doubt. */
+  /**
+   * Numbers the unbroken periods of the lease: equal numbers at two moments prove that the lease lasted between them.
+   * Undefined while the lease is in doubt.
+   */
   get term(): number | undefined {
     return systemClock.now() < this.#holdsUntil ? this.#term : undefined
   }
@@ -63,7 +66,7 @@ export class Lease {
       throw error
     }
     this.#cancelDanger?.()
-    // the timer is late if this process has stood still
+    // After a stall of this process, the lease may have lapsed before its timer could report that.
     if (this.term === undefined) {
       this.#term++
       this.#endangered()

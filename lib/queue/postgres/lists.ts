@@ -14,7 +14,7 @@ export function listsOf(pages: Database['pages']): EngineLists {
     },
     held: async (service) => {
       const rows = await pages<ListedRow>('list', { service: toHex(service), state: 'held' })
-      // pages go by holder, and a job may change its holder between two
+      // Pages are ordered by holder. A job that changes its holder between two pages would be listed twice.
       const byToken = new Map(rows.map((row) => [row[0], row]))
       return [...byToken.values()].sort(([, , one = 0], [, , other = 0]) => Number(one) - Number(other)).map(jobOf)
     },

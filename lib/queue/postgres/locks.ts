@@ -6,9 +6,15 @@ import type { Lease } from './lease.js'
 import { lookMs, type StepPart, type Steps } from './steps.js'
 import { type Hex, type StepArguments, type StepEvents, toHex } from './wire.js'
 
-/** Processes without a cluster get no notices. So a waiter tries again after a quarter of its wait, or this pause. */
+/**
+ * Processes without a cluster get no notices. So a waiter tries again after a quarter of its wait, and at least this
+ * pause.
+ */
 const tryAgainMsMin = 10
-/** Most requests that a step tries, and most that it ends. Each grant rewrites one counter, which gets dearer. */
+/**
+ * Most requests that a step tries, and most that it ends. Each grant rewrites one counter, which gets slower with each
+ * rewrite in a statement.
+ */
 const requestsMax = 200
 
 interface Waiter {
@@ -31,12 +37,12 @@ export class Locks implements StepPart {
   readonly #steps: Steps
   readonly #lease: Lease
   readonly #comparedMax: number
-  /** By id. */
+  /** The waiting requests, by id. */
   readonly #waiters = new Map<number, Waiter>()
   /** The waiters for each lock, oldest first. */
   readonly #lines = new Map<Hex, Set<Waiter>>()
   readonly #toTry = new Set<Waiter>()
-  /** By id. A lost lock stays, without its callback, until it is released. */
+  /** The held locks, by request id. A lost lock stays, without its callback, until it is released. */
   readonly #held = new Map<number, LockRequest['lost'] | undefined>()
   /** Requests to remove, by id. Each promise resolves after one try: a look removes all that this process forgot. */
   readonly #ended = new Map<number, Deferred<void>>()
@@ -114,7 +120,7 @@ export class Locks implements StepPart {
     return ({ granted = [], unknown = [] }) => {
       this.#failure = undefined
       for (const [id] of unknown) this.#lose(id, 'the lease of the lock has ended')
-      // if the lease was in doubt meanwhile, a granted lock may have passed on
+      // If the lease was in doubt during the step, a granted lock may already belong to another process.
       const doubted = new Set(term !== undefined && term === this.#lease.term ? [] : granted.map(([id]) => id))
       if (doubted.size > 0) this.#tryAfterRenewal(doubted)
       else for (const [id, token] of granted) this.#grant(id, token)

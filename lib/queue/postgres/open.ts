@@ -11,7 +11,7 @@ import type { Installed } from './wire.js'
 /**
  * Opens a queue on PostgreSQL. The engine runs in a thread with connections of its own, so neither a blocked event loop
  * nor an exhausted pool ends its lease. Settings with functions cannot be copied to a thread. The engine then runs in
- * this one, and borrows the connections of a pool.
+ * the calling thread, and borrows the connections of a pool.
  */
 export async function openPostgres(source: string | DatabasePool, settings: EngineSettings): Promise<Engine> {
   const engine = await (typeof source === 'string' ? openUrl(source, settings) : openPool(source, settings))
@@ -52,5 +52,5 @@ async function openHere(pool: Pool, settings: EngineSettings, end: () => void): 
 }
 
 function ignore(): void {
-  // the next statement takes another connection
+  // A broken idle connection needs no action: the next statement opens another.
 }

@@ -8,7 +8,7 @@ import { connectionsMax } from './seats.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Opens an engine with connections of its own. @param config `defaults` are the main thread's of `pg` */
+/** Opens an engine with connections of its own. `defaults` are the defaults of `pg` in the main thread. */
 export async function open(
   { defaults, ...config }: PoolConfig & { readonly defaults?: object },
   settings: EngineSettings,

@@ -47,7 +47,7 @@ const entries = [...logic.matchAll(/(\w+)#\(args jsonb, payload bytea\)/g)].map(
 const firstEntries = `step evict peers stage has abort revive rules set_rule refund depths list read read_group replace
   record_changes put_blob blob`.split(/\s+/)
 
-/** Those of them that would miss the pieces of a blob, or the further holders of a process. */
+/** The functions of release 1.2.0 that would miss the pieces of a blob, or the further holders of a process. */
 const outdatedEntries = ['evict', 'put_blob', 'blob']
 
 const forwarders = (names: readonly string[]): string =>
@@ -65,9 +65,9 @@ const relations = inSchema('class', 'rel')
 const routines = inSchema('proc', 'pro')
 
 /**
- * Gives new objects the owner and the rights of the first ones, so that no role loses the queue by an upgrade. Only the
- * owner and its members get past this. Procedures only call functions, with the caller's rights. All roles get them,
- * as `grant … on all functions` leaves them out.
+ * Gives new objects the owner and the rights of the schema's original objects, so that no role loses the queue by an
+ * upgrade. Only the owner and its members may run this. Procedures only call functions, with the caller's rights. All
+ * roles may execute the procedures, as `grant … on all functions` leaves them out.
  */
 const copyRights = `
 select relowner::regrole::text into owner_name from ${relations} and relname = 'jobs';
@@ -92,8 +92,8 @@ end loop;
 `
 
 /**
- * One statement, so it is atomic whatever a tool does about transactions. It has no character that tools take for a
- * placeholder or an escape. It locks no existing table against the queue or its users.
+ * The migration is one statement, so it is atomic whatever a tool does about transactions. It has no character that
+ * tools take for a placeholder or an escape. It locks no existing table against the queue or its users.
  *
  * @param name a valid name of a queue; see `settingsOf`
  */
@@ -132,7 +132,7 @@ if is_new then${forwarders(firstEntries.filter((it) => !outdatedEntries.includes
 ${copyRights}end
 $migration$;
 `
-  // tools that split statements misread the apostrophes in comments
+  // SQL comments are removed, because tools that split statements misread apostrophes in them.
   const bare = statement.replaceAll(/^ *--.*\n| -- .*/gm, '')
   return `${header}${bare}`.replaceAll('@', schema).replaceAll('#', `_${functionsVersion}`)
 }

@@ -1,9 +1,9 @@
 /**
  * The only code that opens connections, so it owns their number: one for each of two seats, and one spare.
  *
- * A server process outlives its closed connection while it waits for a standby, a disk or a lost client. So it keeps
- * its seat until the server lists it no more. Meanwhile a new connection is the spare, of which there is one at a time.
- * The spare only inspects and ends processes, so it cannot get stuck like them.
+ * A server process outlives its closed connection while it waits for a standby, a disk or a lost client. Such a process
+ * keeps its seat for as long as the server lists it. Meanwhile a new connection is the spare, of which there is one at
+ * a time. The spare only inspects and ends processes, so it cannot get stuck in those waits.
  */
 import { randomUUID } from 'node:crypto'
 import type { Pool } from 'pg'
@@ -17,7 +17,7 @@ const log = createDebug('telepathine:queue')
 
 export const connectionsMax = 3
 
-/** After this time without an answer about a lease, the spare asks whether the server is working on one. */
+/** After this time without an answer on the lease's connection, the spare checks whether the statement still runs. */
 const doubtMs = 1_000
 /** Pause before another look at a server process that was told to end. */
 const endingMs = 20
@@ -35,7 +35,7 @@ const limitSilence = `select set_config(name, wanted, false) from pg_catalog.pg_
 /** Where connections come from. */
 export interface Source {
   readonly pool: Pool
-  /** Whether the pool has other users. It then gets each connection back after one statement, unchanged. */
+  /** Whether the pool has other users. Such a pool gets each connection back after one statement, unchanged. */
   readonly isBorrowed: boolean
   end(): Promise<void>
 }
@@ -75,7 +75,7 @@ export class Seat {
   readonly #source: Source
   readonly #withSpare: WithSpare
   readonly #doubtMs: number | undefined
-  /** Begins each statement, so that the server's list of processes shows those of this seat, also behind a pooler. */
+  /** A comment that begins each statement. It identifies this seat's server processes, even behind a pooler. */
   readonly #mark = `/* telepathine ${randomUUID()} */ `
   #seated: Connection | undefined
   #opening: Promise<void> | undefined
@@ -123,7 +123,7 @@ export class Seat {
     return this.#seated
   }
 
-  /** Settles like the answer, or rejects once the spare has found that none will come. */
+  /** Settles like the answer, or rejects once the spare has found that no answer will come. */
   #watched<T>(connection: Connection, answer: Promise<T>): Promise<T> {
     if (this.#doubtMs === undefined) return answer
     const { promise, resolve, reject } = deferred<T>()
@@ -175,7 +175,7 @@ export class Seat {
 
   #abandon(connection: Connection): Promise<void> {
     if (this.#seated === connection) this.#seated = undefined
-    // the oldest is the one that has had the seat
+    // The oldest id is never dropped from the list, because that process had the seat.
     if (!this.#abandoned.includes(connection.pid)) this.#abandoned.push(connection.pid)
     if (this.#abandoned.length > abandonedMax) this.#abandoned.splice(1, 1)
     return connection.close()
@@ -188,7 +188,10 @@ export class Seat {
     return rows.length > 0
   }
 
-  /** An idle process counts only if it is the abandoned one itself. Behind a pooler, it serves other clients now. */
+  /**
+   * Terminates this seat's abandoned server processes, and waits until they are gone. An idle process is terminated
+   * only if its id matches, because behind a pooler it now serves other clients.
+   */
   async #endAbandoned(query: Query): Promise<void> {
     const isAbandoned = `state <> 'idle' or pid in (${this.#abandoned.join()})`
     const end = `${asLogin} select pg_terminate_backend(pid)::text ${this.#processes} and (${isAbandoned})`
@@ -206,7 +209,7 @@ export class Seat {
   }
 }
 
-/** Only the role that has logged in sees its processes. */
+/** Switches back to the login role, because a role set later cannot see the login role's server processes. */
 const asLogin = 'set local role none;'
 
 async function inTime<T>(limitMs: number, answer: Promise<T>): Promise<T> {

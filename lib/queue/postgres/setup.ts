@@ -7,7 +7,7 @@ import { firstRows } from './sql/restoring.js'
 import { functionsVersion, type Installed, schemaOf } from './wire.js'
 
 const serverVersionMin = 13
-/** Release 1.2.0 creates a schema without taking turns. If it wins, the second try upgrades its schema. */
+/** Release 1.2.0 creates a schema without the migration lock. If it wins the race, a second try upgrades its schema. */
 const triesMax = 2
 
 /**
@@ -44,9 +44,9 @@ export async function setUp(query: Query, name: string): Promise<[Installed, isS
   return [{ schema, version, place: place ?? undefined, ...obstacle }, isStrict]
 }
 
-/** The newest installed functions that this release can call; 0 without a schema. */
+/** The version of the newest installed functions that this release can call; 0 without a schema. */
 async function versionOf(query: Query, schema: string): Promise<number> {
-  // `to_regproc` may answer from a cache that lacks the newest functions
+  // Reads the catalog, because `to_regproc` may answer from a cache that lacks the newest functions.
   const rows = await query(
     `select proname::text from pg_catalog.pg_proc join pg_catalog.pg_namespace it on it.oid = pronamespace
     where nspname = $1 and proname ~ '^(step|call_[0-9]+)$'`,

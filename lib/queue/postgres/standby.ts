@@ -4,7 +4,7 @@ interface NoticeSource {
   on?(event: 'notice', listener: (notice: { readonly routine?: string | undefined }) => void): unknown
 }
 
-/** A client keeps one listener, as one for each statement would exceed the limit of its emitter. */
+/** Each client gets one lasting listener. A listener for each statement would exceed the emitter's listener limit. */
 const counters = new WeakMap<object, { cancelled: number }>()
 
 /**
@@ -24,7 +24,7 @@ function listen(client: NoticeSource): { cancelled: number } {
   const counter = { cancelled: 0 }
   counters.set(client, counter)
   client.on?.('notice', ({ routine }) => {
-    // the text of a warning depends on the server's language
+    // Matches the routine, because the text of the warning depends on the server's language.
     if (routine === 'SyncRepWaitForLSN') counter.cancelled++
   })
   return counter

@@ -18,7 +18,7 @@ export interface StepPart {
   contribute(args: StepArguments, isLook: boolean): (events: StepEvents) => void
   /** The last step has failed, and may have had its effect. */
   failed(error: unknown): void
-  /** Whether it has work for another step. */
+  /** Whether this part has work for another step. */
   readonly isDue: boolean
 }
 
@@ -51,7 +51,7 @@ export class Steps {
   #isLookDue = true
   #isSweepDue = false
   #isClosed = false
-  /** On the monotonic clock. */
+  /** When a step last failed, on the monotonic clock. */
   #failedAt = -Infinity
   #cancelTick: (() => void) | undefined
   #cancelLook: (() => void) | undefined
@@ -80,7 +80,7 @@ export class Steps {
     this.request()
   }
 
-  /** Resolves when the steps of earlier calls have ended. No others follow. */
+  /** Resolves when the steps of earlier calls have ended. No further step begins. */
   async close(why: Error): Promise<void> {
     this.#isClosed = true
     this.#cancelTick?.()
@@ -97,7 +97,7 @@ export class Steps {
     this.#running = undefined
   }
 
-  /** Resolves to whether it has succeeded. */
+  /** Runs one step, and resolves to whether it succeeded. */
   async #step(): Promise<boolean> {
     const { database, lease, keepMs } = this.#given
     const isLook = this.#isLookDue || lease.term === undefined
@@ -126,7 +126,7 @@ export class Steps {
   }
 
   #heedLeases({ lease = [] }: StepEvents): void {
-    // after an outage, the others have a lease's time to come back
+    // An outage lets all leases expire. Other processes get one lease period to renew before they are evicted.
     const isSteady = systemClock.now() - this.#failedAt > leaseMs
     for (const [process, leftMs] of lease) if (leftMs <= 0 && isSteady) this.#given.expired(process)
     const nextEndMs = Math.min(...lease.map(([, leftMs]) => (leftMs > 0 ? leftMs : Infinity)))

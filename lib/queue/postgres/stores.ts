@@ -7,7 +7,7 @@ import type { Functions } from './database.js'
 import { batchedInTurns } from './fair-calls.js'
 import { bytesOf, type Hex, type Installed, textOf, toHex } from './wire.js'
 
-/** Pause of a change whose key is reserved for another one. */
+/** Pause before retrying a change whose key is reserved for another change. */
 const reservedMs = 10
 
 /** A read, or a change. A change without bytes is a removal. */

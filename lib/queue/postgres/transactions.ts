@@ -9,12 +9,13 @@ import { checkDeduping } from './deduping.js'
 import { watchStandby } from './standby.js'
 import { dedupedArgument, type Installed, jobArgument, type Staged } from './wire.js'
 
-/** Nothing reports the user's commit. So steps follow a job at doubling intervals, up to the next look. */
+/** The engine cannot see the user's commit. So it polls for the job at doubling intervals, up to the next look. */
 const firstStepMs = 10
 const lastStepMs = 640
 
 /**
- * Adds jobs in the user's transactions. It runs in the user's thread, as their client cannot leave that.
+ * Adds jobs in the user's transactions. It runs in the user's thread, because the user's client cannot be passed to
+ * another thread.
  *
  * The statement suits any driver. `$1` and `$2` appear once and in order, so an adapter can put its own placeholders
  * there. The JSON travels as text, as some drivers would encode it a second time.
@@ -65,8 +66,9 @@ export function transactionsOf(engine: Engine, installed: Installed, notices: En
         if (pauseMs > firstStepMs) stepIn(firstStepMs)
         const staged = stagedIn(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }
         if (staged.isInTransaction) return staged
-        // A client may hide a cancelled wait for a standby. A standby that has a later commit has the job too.
-        // A borrowed pool may have no connection for that commit while its callers wait here.
+        // A client may hide that its wait for a standby was cancelled. So the queue makes a commit of its own: a
+        // standby that confirms that later commit has the job too. A borrowed pool is only checked for warnings,
+        // because the callers waiting here may hold all its connections.
         if (checkStandby !== undefined) checkStandby()
         else await engine.putBlob(randomUUID(), new Uint8Array(1), true)
         return staged

@@ -13,11 +13,11 @@ export const functionsVersion = 2
 
 /** The schema as a process has found or made it. */
 export interface Installed {
-  /** Quoted. */
+  /** The quoted name of the schema. */
   readonly schema: string
-  /** Of the functions that this process calls. */
+  /** The version of the SQL functions that this process calls. */
   readonly version: number
-  /** Why that is not {@link functionsVersion}. */
+  /** Why the schema could not be upgraded to {@link functionsVersion}. */
   readonly obstacle?: string
   /** Whether the queue borrows its connections from the user's pool. */
   readonly isBorrowed?: boolean
@@ -114,7 +114,7 @@ export interface Want {
   readonly at: number
   readonly service: Hex
   readonly count: number
-  /** From an earlier event `floors`. */
+  /** Where the search begins, from an earlier event `floors`. */
   readonly floors?: readonly number[] | undefined
 }
 
@@ -146,7 +146,7 @@ interface EventFields {
   ready: [service: Hex]
   /** Jobs from the inbox have lower ids than the step's own. */
   added: [firstId: number]
-  /** No job was stored, as an expired one with the same key is still being removed. */
+  /** No job was stored, as an expired job with the same key is still being removed. */
   postponed: []
   dropped: [token: string, id: number]
   /** A job was stored although a predecessor is unknown. */

@@ -5,11 +5,11 @@ import type { Clock } from '../../common/time/clock.js'
 import type { EngineStores, Item, ItemChange, ItemValue } from '../engine.js'
 import type { RoundLimit } from './round-limit.js'
 
-/** One commit takes no further operations after this many, or these bytes, so that the event loop stays free. */
+/** Most operations, and most bytes, that share one commit. A larger batch would block the event loop. */
 const sharedMax = 1_000
 const sharedBytesMax = 4 << 20
 const conflictsMax = 1_000
-/** A round that has been losing for this long claims its key: a nearer process would always be faster. */
+/** A round that has conflicted for this long claims its key. Otherwise a process nearer the server would always win. */
 const claimAfterMs = 50
 
 /** `get` resolves to the value, `delete` to whether there was one, and `update` to the second result of `apply`. */
@@ -37,7 +37,9 @@ interface Waiting {
 
 type Outcome = { readonly result: unknown } | { readonly error: unknown }
 
-/** What the first operations of a line make of a value. It counts once the engine has confirmed it. */
+/**
+ * The result of applying a line's first operations to a value. Callers get it only after the engine has confirmed it.
+ */
 interface Draft {
   readonly value: ItemValue | undefined
   readonly outcomes: readonly Outcome[]
@@ -49,7 +51,7 @@ interface Draft {
  * nothing changes. So an operation never joins a round that has begun: it could get a value from before its call.
  */
 export class KeyLine {
-  /** Of the latest operation. */
+  /** The promise of the latest operation. */
   last: Promise<unknown> = Promise.resolve()
   readonly #parts: StoreParts
   readonly #key: string
@@ -57,7 +59,7 @@ export class KeyLine {
   /** How many of the waiting operations are in the present round. */
   #count = 0
 
-  /** @param ended called when no operation is left. The line takes no more then. */
+  /** @param ended called when no operation is left. The line accepts no operation afterwards. */
   constructor(parts: StoreParts, key: string, ended: () => void) {
     this.#parts = parts
     this.#key = key
@@ -118,7 +120,8 @@ export class KeyLine {
     for (let found = first, conflicts = 0; conflicts < conflictsMax; conflicts++) {
       const { value, outcomes } = this.#draft(found)
       if (isSame(value, found)) return this.#settle(outcomes)
-      // the answer to a conflict is a read that begins now, so later operations may use it
+      // A conflict returns the value as read from now on, so the operations that have arrived so far may join the
+      // retry.
       this.#count = this.#waiting.length
       const claim = conflicts > 0 && clock.wall() - beganAt >= claimAfterMs ? beganAt : undefined
       const result = await this.#change({ value, revision: found?.revision ?? 0, claim })
@@ -130,7 +133,10 @@ export class KeyLine {
     throw new TelepathineError('ERR_BUSY', `${message}: spread the updates over more keys`)
   }
 
-  /** Writers of a folder take turns. A busy process would change the key during each wait of this one. */
+  /**
+   * Applies the operations inside the write transaction. Writers of a folder take turns, so compare-and-set would
+   * always lose to a busy process.
+   */
   async #changeInPlace(): Promise<void> {
     let outcomes: readonly Outcome[] = []
     this.#count = this.#waiting.length

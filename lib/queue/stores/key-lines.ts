@@ -17,7 +17,7 @@ interface BusyStore extends StoreParts {
 export class KeyLines {
   readonly engine: Capabilities
   readonly clock: Clock
-  /** Bounded by what the callers request at a time. */
+  /** The stores with running operations. Bounded by what the callers request at a time. */
   readonly #stores = new Map<string, BusyStore>()
   readonly #tracked = new Set<Promise<void>>()
 

@@ -10,7 +10,10 @@ const bytesMax = 4 << 20
 export class RoundLimit {
   #rounds = 0
   #bytes = 0
-  /** The oldest is the last of `#next`. Bounded by what the callers request at a time. */
+  /**
+   * The waiting rounds, as a queue of two stacks: the oldest is last in `#next`. Bounded by what the callers request at
+   * a time.
+   */
   #next: { readonly bytes: number; readonly turn: Deferred<void> }[] = []
   #later: { readonly bytes: number; readonly turn: Deferred<void> }[] = []
 
@@ -38,7 +41,7 @@ export class RoundLimit {
     }
   }
 
-  /** Rejects the waiting rounds: in an outage, each thousand of them would wait for one more time limit. */
+  /** Rejects the waiting rounds. In an outage, each batch of them would otherwise sit out another timeout. */
   fail(error: unknown): void {
     for (const { turn } of [...this.#next.splice(0), ...this.#later.splice(0)]) turn.reject(error)
   }

@@ -34,7 +34,7 @@ export class Store<V = unknown> {
     this.#engine = need(lines.engine, 'stores', 'queue.store()')
   }
 
-  /** A copy of the key's value; undefined if it has none, or that has expired. */
+  /** A copy of the key's value; undefined if the value is missing or has expired. */
   async get(key: string): Promise<V | undefined> {
     checkText('key', key, 1, keyBytesMax)
     return this.#decode((await this.#lines.add(this.name, key, { kind: 'get' })) as ItemValue | undefined)
@@ -75,7 +75,7 @@ export class Store<V = unknown> {
     checkText('key', key, 1, keyBytesMax)
     if (typeof change !== 'function') throw refuse('update function', change, 'a function')
     const expiry = this.#checkExpiry(expiresAt)
-    // otherwise the function would see the AsyncLocalStorage of the caller whose commit it shares
+    // Without its own context, `change` would see the AsyncLocalStorage of another caller that shares the commit.
     const context = new AsyncResource('telepathine')
     const apply = (old: ItemValue | undefined): [ItemValue | undefined, Next] => {
       const next = context.runInAsyncScope(change, undefined, this.#decode(old))
@@ -90,7 +90,7 @@ export class Store<V = unknown> {
 
   /**
    * The keys that begin with a prefix, in the order of their code points. They are read in pages. A key that is added
-   * or deleted meanwhile may be listed or not; each other one is listed once.
+   * or deleted meanwhile may be listed or not; every other key is listed once.
    */
   async *keys(prefix = ''): AsyncGenerator<string, void, undefined> {
     checkText('prefix', prefix, 0, keyBytesMax)
@@ -123,7 +123,7 @@ export class Store<V = unknown> {
     return moment < Number.MAX_SAFE_INTEGER ? moment : Infinity
   }
 
-  /** Undefined for a deletion, which a lifetime that has passed is too. */
+  /** Returns undefined for a deletion. A value that has already expired counts as a deletion. */
   #encode(value: unknown, expiresAt: number): ItemValue | undefined {
     if (value === undefined) return undefined
     const bytes = ownBytes(encodeValue(value, valueBytesMax))
@@ -135,7 +135,7 @@ export class Store<V = unknown> {
   }
 }
 
-/** A lone surrogate has no UTF-8, so two such keys would be one. */
+/** Refuses lone surrogates: UTF-8 cannot encode them, so two different keys would be stored as the same bytes. */
 function checkText(name: string, text: unknown, bytesMin: number, bytesMax: number): void {
   const bytes = typeof text === 'string' && text.isWellFormed() ? Buffer.byteLength(text) : -1
   if (bytes >= bytesMin && bytes <= bytesMax) return

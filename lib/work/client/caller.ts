@@ -26,11 +26,11 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /** Makes the calls of one dispatcher: checks them, applies its limits and encodes their inputs. */
 export class Caller {
-  /** Owns the calls. */
+  /** Counts the pending calls, and identifies this caller as their owner. */
   readonly limit: PendingLimit
   /** While the dispatcher is `stopping`, only running handlers may make calls. */
   state: 'open' | 'stopping' | 'stopped' = 'open'
-  /** Whether the stop of the peer waits for these calls, and refuses those that would hold it up. */
+  /** Whether the stop of the peer waits for these calls, and refuses new calls that would delay the stop. */
   isAwaited = false
   readonly #board: Switchboard
   readonly #maxPayloadBytes: number
@@ -256,7 +256,7 @@ function routingOf({ select, target, tags, keyText, probe }: CallSettings): Rout
   return { policy: typeof policy === 'function' ? inOwnContext(policy) : policy, target, tags, probe }
 }
 
-/** A retry calls the selector from a socket or a timer, which may belong to another request. */
+/** Binds a selector to its caller's async context. A retry would otherwise run it in another request's context. */
 function inOwnContext(selector: Selector): Selector {
   const context = new AsyncResource('telepathine:select')
   return (workers) => context.runInAsyncScope(selector, undefined, workers)

@@ -35,7 +35,7 @@ import type { PeerSessions } from '../wire/session.js'
 import type { OutcomeCounts } from '../stats.js'
 import { abandonment, publishAttempt } from '../tracing.js'
 
-/** Longest time that a call waits for probes that it has not asked for. */
+/** Longest wait for probes in a call that has not set the option `probe`. */
 const unaskedProbeMs = 25
 
 /** Interval at which workers are asked whether they still have the calls without a deadline. */
@@ -81,7 +81,7 @@ export class Client {
   readonly counts: ClientCounts = { called: 0, bounced: 0, retried: 0, late: 0 }
   /** Calls that are not settled. */
   pending = 0
-  /** The next client of the peer continues here, so that it takes no late or repeated answer for its own. */
+  /** The peer's next client continues from this serial, so that it cannot mistake an old answer for its own. */
   lastSerial = 0
   /** Undefined until metrics are collected. */
   outcomes: OutcomeCounts | undefined
@@ -193,7 +193,7 @@ export class Client {
     if (call === 'malformed') return false
     if (call === undefined) return true
     const flags = frame[at]!
-    // only streams have positions; any other output begins anew
+    // Only streams have positions. Any other output is repeated whole, so it always closes the gap.
     if (call.order !== 'next' && (call.spec.flags & CallFlag.stream) === 0) call.order = 'next'
     if (call.order === 'behind') return true
     if ((flags & replyPieces) !== 0) {
@@ -228,7 +228,7 @@ export class Client {
     if (acked > 0) session.post(countMessage(MessageKind.outputAck, serial, acked))
     if (!output.isComplete) return true
     output.assemble(this.#parts.port.clock, (value) => {
-      // the attempt may have passed to a standby, or back
+      // The call is looked up again, because the attempt may have moved to or from a standby during the assembly.
       const holder = session.outgoing.get(serial)
       if (holder?.output !== output) return
       holder.output = undefined
@@ -239,7 +239,9 @@ export class Client {
     return true
   }
 
-  /** The worker has sent so many chunks of a stream. Missing ones were lost with a connection. */
+  /**
+   * Handles the worker's count of sent chunks. A higher count than the caller's means that a connection lost chunks.
+   */
   position(session: WorkerSession, serial: number, chunks: number): void {
     const call = session.outgoing.get(serial)
     if (call === undefined) return
@@ -248,7 +250,10 @@ export class Client {
     else call.order = missing === 0 ? 'next' : 'repeated'
   }
 
-  /** Output was lost with a connection. The worker repeats what it has kept before it answers a probe. */
+  /**
+   * Handles output that was lost with a connection. The worker resends kept output before it answers a probe, so a gap
+   * that remains after the answer loses the attempt.
+   */
   #fellBehind(session: WorkerSession, call: OutgoingCall): void {
     call.output = undefined
     if (call.order === 'behind') return
@@ -281,20 +286,21 @@ export class Client {
 
   // ---- lost connections and workers
 
-  /** Pieces of inputs may have been lost with the connection. */
+  /** Gives up the attempts whose input pieces may have been lost with the connection. */
   connectionLost(session: WorkerSession): void {
     const refusesHalves = this.#parts.port.understands('gaps', session.name)
     for (const { serial, isPosted } of session.pieces.underWay(MessageKind.inputPiece)) {
       const call = session.outgoing.get(serial)
       if (call?.mayHaveLeft !== true) continue
-      // a handler that blocks at once holds up the last acknowledgement of its input
+      // A fully sent input may have arrived: a blocking handler delays the last acknowledgement. If pieces are missing,
+      // the worker refuses the call.
       if (isPosted && refusesHalves) session.pieces.acked(MessageKind.inputPiece, serial, Infinity)
       else this.#lose(call)
     }
     session.probesLost()
   }
 
-  /** The credit of streams may have been lost with the last connection. */
+  /** Renews the credit of all streams. Credit that was lost with the last connection would stall a stream for ever. */
   reconnected(session: WorkerSession): void {
     for (const { serial, spec } of session.outgoing.values()) {
       if ((spec.flags & CallFlag.stream) !== 0) session.post(countMessage(MessageKind.credit, serial, creditBytes))
@@ -322,12 +328,12 @@ export class Client {
     const isTotal = loss === 'gone' || loss === 'unreached'
     if (isTotal) session.pieces.cancelAll(MessageKind.inputPiece)
     for (const { serial } of session.outgoing.values()) {
-      // the end of one attempt may have ended another, or resumed it
+      // Each call is looked up again, because the end of one attempt may have ended or resumed another.
       const call = session.outgoing.get(serial)
       if (call === undefined || loss === (call.mayHaveLeft ? 'unsent' : 'sent')) continue
       this.#attemptFailed(call, { kind: loss === 'gone' || call.mayHaveLeft ? 'lost' : 'unsent' })
     }
-    // last, as calls that this starts are not among the lost ones
+    // Probes end last, because that starts calls, which the loop above must not fail.
     if (isTotal) session.probesLost()
     this.#probes.answered(session.name)
   }
@@ -359,7 +365,7 @@ export class Client {
     else this.#fail(call, call.selectorError ?? noWorker(call.spec.service, call.spec.routing))
   }
 
-  /** Probes for a call without that option, while the loads here are old; see `advert-budget.ts`. */
+  /** Probes workers for a call without the option `probe`, while the known loads are stale; see `advert-budget.ts`. */
   #probeUnasked(call: OutgoingCall): boolean {
     const { budget } = this.#parts.roster
     const now = call.spec.beganAt
@@ -385,7 +391,7 @@ export class Client {
       () => {
         call.cancelPause = undefined
         this.#pausing.delete(call)
-        // a worker may have been lost meanwhile
+        // The candidates are read again, because a worker may have been lost during the probes.
         const endpoint = leastBusy(chooser.candidates(service, routing).filter((each) => probed.includes(each)))
         if (endpoint === undefined) this.#begin(call)
         else this.#send(call, endpoint)
@@ -443,7 +449,7 @@ export class Client {
     publishAttempt(port.name, call.spec.service, peer, call.attempt)
     const budgetMs = call.dueAt === Infinity ? Infinity : call.dueAt - port.clock.now()
     if (budgetMs === Infinity) this.#verifyLater()
-    // the message of the previous attempt may still be unsent
+    // A retry changes a copy, because the previous attempt's message may still wait to be sent.
     if (call.attempt > 1) call.message = Buffer.from(call.message)
     addressAttempt(call.message, serial, call.attempt, call.spec.limitsOnlyAdmission ? 'default' : budgetMs)
     session.post(call.message)
@@ -476,7 +482,7 @@ export class Client {
 
   /**
    * A call with a key goes elsewhere only if its worker has withdrawn the service. It waits for a worker that is full
-   * or out of reach, where a call without a key would try another. Without another, both kinds fail at once.
+   * or out of reach, where a call without a key would try another. If no other worker exists, the call fails at once.
    */
   #retryInLane(call: OutgoingCall, lane: Lane, failure: AttemptFailure, error: () => TelepathineError): void {
     if (isUnavailable(failure)) {
@@ -515,14 +521,14 @@ export class Client {
     })
   }
 
-  /** No further attempt is possible. The call waits for a silent worker that has it, or else fails. */
+  /** Called when no further attempt is possible. The call fails, unless a silent worker may still answer it. */
   #giveUp(call: OutgoingCall, error: TelepathineError): void {
     const [standby] = call.standbys ?? []
     if (standby === undefined) this.#fail(call, error)
     else this.#resume(call, standby)
   }
 
-  /** The first answer counts, and cancels the other attempts. Returns the call that it belongs to. */
+  /** The first answer counts, and cancels the other attempts. Returns the call that the attempt belongs to. */
   #answered(attempt: OutgoingCall): OutgoingCall {
     const call = attempt.original ?? attempt
     if (call !== attempt) this.#resume(call, attempt)

@@ -11,7 +11,7 @@ import type { CallTrace } from '../tracing.js'
 
 /** Receives the outcome of a call: either `done` or `failed`, once and last. */
 export interface ResultSink {
-  /** Whether the call is lost as soon as its worker is declared dead, instead of waiting for it. */
+  /** Whether the call is lost as soon as its worker is declared dead, instead of waiting for the worker. */
   readonly endsWithSilence?: boolean
   done(value: unknown): void
   failed(error: TelepathineError): void
@@ -87,7 +87,7 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   /** An input that is sent in pieces; undefined when the message contains it. */
   readonly input: Uint8Array | undefined
   tried: Set<string> | undefined
-  /** Collects a large output, of this kind and form. A repeated one has no kind. */
+  /** Collects a large output. `outputKind` is undefined for a repeated output, which is discarded. */
   output: PieceReceiver | undefined
   outputKind: number | undefined = MessageKind.result
   outputForm = 0
@@ -121,7 +121,7 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
     return this.chunks > 0
   }
 
-  /** Takes over the current attempt of another. This one must have none. */
+  /** Takes over the current attempt of `from`. This call must have no attempt of its own. */
   takeAttempt(from: OutgoingCall): void {
     this.session = from.session
     this.endpoint = from.endpoint

@@ -56,7 +56,7 @@ export class PendingLimit {
     if (this.pending < this.#pendingMax && this.#queue.size === 0) return start(timeoutMs)
     if (this.#queue.size >= this.#pendingMax) return fail(this.#full(`${this.#queue.size} calls waiting`))
     const dueAt = this.#clock.now() + timeoutMs
-    // the call belongs to the handler that runs now, not to the one whose end makes room
+    // Binds the current async context, or the call would be nested in the handler whose call makes room.
     const startHere = AsyncResource.bind(start)
     const leave = (): void => {
       this.#queue.delete(call)
@@ -86,7 +86,9 @@ export class PendingLimit {
     this.#queue.add(call)
   }
 
-  /** A call has ended. Queued calls start in another turn, as one that fails at once makes room again. */
+  /**
+   * Called when a call has ended. Queued calls start in a later turn, because calls that fail at once would recurse.
+   */
   freed(): void {
     if (this.#queue.size === 0) return
     this.#cancelStart ??= this.#clock.soon(() => {

@@ -36,7 +36,7 @@ interface Consumer {
   readonly parked: WeakMap<Delivery, Promise<void>>
   cancelParking: (() => void) | undefined
   isClosed: boolean
-  /** When its running jobs are aborted, once it is withdrawn. */
+  /** When the running jobs of a withdrawn consumer are aborted. */
   graceEndsAt: number
   /** Called when {@link running} becomes empty. */
   onIdle: () => void
@@ -105,9 +105,9 @@ export class Consumers {
     } = this.#parts
     consumer.graceEndsAt = clock.now() + graceMs
     const waiting = this.#close(consumer)
-    // without grace abort at once, before calls that the handlers make fail and count against the jobs
+    // Without grace, jobs are aborted at once. Otherwise their nested calls would fail first, and cost them attempts.
     const aborted = this.#abortJobs(consumer, graceMs > 0 ? 'unparking' : 'unfinished')
-    // the engine puts back what it still delivers
+    // Once its consumer is stopped, the engine requeues any job that is still on its way here.
     await settledWithin(clock, storeMs, [consumer.engineConsumer.then((ended) => ended.stop())])
     const released = waiting.map((delivery) =>
       settlement.release(delivery).finally(() => claims.release(delivery.token)),
@@ -126,7 +126,7 @@ export class Consumers {
     this.#draining.delete(consumer)
   }
 
-  /** Withdraws all consumers for a stop of the peer, which has the time limits. */
+  /** Withdraws all consumers without a time limit, because the peer's stop enforces its own. */
   retire(): void {
     for (const service of this.#consumers.keys()) this.#retirements.push(this.withdraw(service, Infinity, Infinity))
   }
@@ -174,7 +174,7 @@ export class Consumers {
     })
   }
 
-  /** The job that runs here, if it does. */
+  /** The job with this token, if it runs on this peer. */
   running(token: string): JobCall | undefined {
     return this.runningCalls().find(({ delivery }) => delivery.token === token)
   }
@@ -340,7 +340,7 @@ export class Consumers {
     const { claims, runner, settlement } = this.#parts
     const { service, token } = call.delivery
     try {
-      // The delivery or the free slot comes from another request.
+      // The job must not inherit the async context of the request that delivered it or freed its slot.
       const settle = await outsideRequest(() =>
         this.#jobRunner.run(consumer.service, call, consumer.parked.get(call.delivery)),
       )

@@ -109,7 +109,9 @@ export class JobRunner {
     }
   }
 
-  /** Reads a source until it ends, or the attempt does. It pauses, or an endless one would block its own timeout. */
+  /**
+   * Reads a source until the source or the attempt ends. Without pauses, an endless source would block its own timeout.
+   */
   #emitAll(call: JobCall, source: Source): Promise<unknown> {
     const { port, runner } = this.#parts
     let values = 0

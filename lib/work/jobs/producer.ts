@@ -48,7 +48,8 @@ export class Producer {
     } catch (error) {
       const code = error instanceof TelepathineError ? error.code : 'ERR_QUEUE'
       this.enqueued.add(name, code)
-      // the user's transaction may have failed for reasons of its own
+      // A failure in the user's transaction may have causes of its own, so it does not count against the queue's
+      // health.
       if (code === 'ERR_QUEUE' && settings.client === undefined) this.#health.failed(error)
       throw error
     }
@@ -70,7 +71,7 @@ export class Producer {
     return job.token
   }
 
-  /** A call waits for the blobs of earlier ones with its id. Otherwise an older input could replace a newer one. */
+  /** A call waits for the blobs of earlier calls with its id. Otherwise an older input could replace a newer one. */
   #addDeduped(
     id: string,
     service: string,
@@ -110,7 +111,7 @@ export class Producer {
       const cause = `client of ${describe(service)} is in no transaction, so a rollback cannot remove the job`
       warnOnce(`client ${service}`, `${cause}: ${remedy}`)
     }
-    // the job is added, so a queue that fails only costs the warning
+    // The job is already added, so a failure of this check must not fail `enqueue`.
     if (unknown.length > 0) this.#warnOfUnknown(job, unknown).catch(() => undefined)
     return token
   }

@@ -94,7 +94,7 @@ export class Settlement {
     const error = new Error(`${what}: ${recordOf(cause, false).message}`, { cause })
     const failure = this.#handlerFailure(delivery, error)
     try {
-      // not a dead letter, which could be retried
+      // A job that succeeded is finished, because a dead letter could be retried and run twice.
       if (hasSucceeded) return await this.#finish(delivery, job, failure)
     } catch (finishError) {
       log('%s %s: %O', delivery.service, delivery.token, finishError)

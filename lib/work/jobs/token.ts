@@ -36,7 +36,7 @@ export function keyedToken(service: string, key: string): string {
   return createHash('sha256').update(`${service}\0${key}`).digest('base64url').slice(0, 24)
 }
 
-/** What the engines know of an id of `dedupe`. The length tells a NUL in the service from one in the id. */
+/** Hashes a service and an id of `dedupe`. The length prevents collisions between names that contain a NUL. */
 export function dedupeId(service: string, id: string): string {
   return keyedToken(`${service.length} ${service}`, id)
 }

@@ -11,8 +11,8 @@ import { sleep } from '../../common/async/wait.js'
 import type { LocalService } from '../server/incoming.js'
 
 /**
- * Binds one dispatcher to the queue of its peer. All dispatchers of the peer use that queue. Those that were given it
- * own it: the first one starts the durable jobs, and the last one to stop ends them.
+ * Binds one dispatcher to the queue of its peer. All dispatchers of the peer use that queue. The dispatchers that were
+ * given the queue own it: the first owner starts the durable jobs, and the last owner to stop ends them.
  */
 export class QueueBinding {
   readonly holders: Holders

@@ -29,7 +29,7 @@ const receiversPerMs = 4
 export class QueueNotices implements PeerObserver {
   readonly frameByte = frameByte
   readonly #port: PeerPort
-  /** The processes of other peers, by peer. Bounded by the members, as the following. */
+  /** The processes of other peers, by peer. Bounded by the members, like the next two fields. */
   readonly #processes = new Map<string, { readonly id: string; readonly site: string }>()
   readonly #live = new Set<string>()
   /** Peers that have failed and whose ports have not refused yet, with their processes. */
@@ -148,7 +148,7 @@ export class QueueNotices implements PeerObserver {
       const advert = id === undefined ? undefined : ownBytes(encodeValue([id, siteOf(this.#port)], frameBytesMax))
       if (this.#port.advertise(advertName, advert)) this.#advertised = id
     } catch {
-      // the peer's state is full; the next notice tries it again
+      // The peer's state is full. The next notice retries the advert.
     }
   }
 }

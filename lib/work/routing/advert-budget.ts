@@ -1,8 +1,8 @@
 /** Load adverts of the whole cluster in a second, on average. Each costs every peer two messages. */
 const advertsPerMs = 5 / 1_000
-/** So many adverts beyond that rate hold up no others. */
+/** This many adverts may exceed the rate before any advert is held back. */
 const burst = 12
-/** A change of the load is worth at most so many seconds of waiting. */
+/** A change of the load raises an advert's priority by at most as much as this many seconds of age. */
 const changeWorthMax = 64
 /** Mean time between two calls that probe their workers for lack of adverts. Each costs four messages. */
 const probeEveryMs = 600
@@ -10,26 +10,26 @@ const probeBurst = 3
 
 /** What a worker has to advertise. */
 export interface News {
-  /** Its calls, and those in its last advert. */
+  /** The worker's number of calls now, and in its last advert. */
   readonly inflight: number
   readonly former: number
-  /** Time since that advert. */
+  /** Time since the worker's last advert. */
   readonly ageMs: number
-  /** The largest change of its status since then; see `server/surprise.ts`. */
+  /** The largest change of the worker's status since its last advert; see `server/surprise.ts`. */
   readonly surprise: number
 }
 
 /**
- * Keeps the load adverts of a cluster to a fixed rate. Every advert reaches every peer, so unlimited ones would grow
- * with the square of the cluster.
+ * Keeps the load adverts of a cluster to a fixed rate. Every advert reaches every peer, so without a limit the traffic
+ * would grow with the square of the cluster.
  *
  * All peers hear the same adverts, and so count the same **debt**: the adverts beyond the rate. A worker advertises
- * when its news is worth more than that, so large changes and old adverts go first. Meanwhile the loads that callers
- * know are older, and some calls ask their two candidates first.
+ * when its news is worth more than the debt, so large changes and old adverts go first. Meanwhile the loads that
+ * callers know are older, and some calls ask their two candidates first.
  */
 export class AdvertBudget {
   readonly #peerCount: () => number
-  /** When the adverts so far will have been paid for. */
+  /** When the debt of all adverts so far reaches zero. */
   #paidAt = -Infinity
   #probesPaidAt = -Infinity
 

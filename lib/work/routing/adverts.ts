@@ -18,7 +18,7 @@ export const loadAdvertName = 'wl'
 
 /** Tags a worker that is still starting. It gets calls, which then wait, only while there is no other worker. */
 export const startingTag = 'telepathine:starting'
-/** Tags such a worker if it will consume durable jobs once it has started. */
+/** Tags a starting worker that will consume durable jobs once it has started. */
 export const durableLaterTag = 'telepathine:durable-later'
 
 const advertBytesMax = 16_384

@@ -24,14 +24,14 @@ export class LoadEstimate {
 
   /** The worker reports how many calls run or wait there. A report with a lower stamp is outdated. */
   report(stamp: number, inflight: number): void {
-    // Replies carry 32 bits of the stamp, which a busy worker uses up in hours. Its adverts keep the gaps small.
+    // Stamps are compared modulo 2^32, because a busy worker's stamp wraps within hours. Adverts keep the gaps small.
     if (this.#stamp !== undefined && ((stamp - this.#stamp) | 0) <= 0) return
     this.#stamp = stamp
     this.#reported = inflight
     this.#sentSince = 0
   }
 
-  /** The same with its own measure. Gossip can bring that later than the worker's own message. */
+  /** Like `report`, with the worker's status. An older status is ignored: gossip can arrive after a direct message. */
   reportStatus(stamp: number, inflight: number, status: unknown): void {
     if (stamp < this.#statusStamp) return
     this.#statusStamp = stamp
@@ -39,7 +39,7 @@ export class LoadEstimate {
     this.report(stamp, inflight)
   }
 
-  /** The worker was restarted, and its stamps with it. */
+  /** Forgets the reports of a restarted worker, whose new stamps would otherwise count as outdated. */
   reset(): void {
     this.#stamp = undefined
     this.#statusStamp = 0

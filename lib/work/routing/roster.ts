@@ -97,7 +97,7 @@ export class Roster {
     return this.#live.get(service) ?? none
   }
 
-  /** The same without workers that are still starting. */
+  /** Like `endpoints`, but without workers that are still starting. */
   ready(service: string): readonly Endpoint[] {
     const endpoints = this.endpoints(service)
     return endpoints[0]?.tags.has(startingTag) === true ? none : endpoints

@@ -36,8 +36,8 @@ export interface ActiveCallsParts {
 /**
  * Accounts for all that the calls to this peer hold, and is the only place that frees it.
  *
- * Each call goes through {@link end} once, whatever the cause. Only a handler can outlast that: it keeps its slot until
- * {@link release}.
+ * Each call goes through {@link end} once, whatever the cause. Only a handler can outlast its call: it keeps its slot
+ * until {@link release}.
  */
 export class ActiveCalls {
   readonly #parts: ActiveCallsParts
@@ -137,7 +137,10 @@ export class ActiveCalls {
     if (call.isOver && service.calls.delete(call) && service.calls.size === 0) service.onEmpty()
   }
 
-  /** Refuses a request that is about to begin, if it would only expire while it runs. Returns whether it has. */
+  /**
+   * Refuses a request that is about to begin, if it would only expire while it runs. Returns whether the request was
+   * refused.
+   */
   shed(call: IncomingCall, now: number): boolean {
     const { sheds, shedder, throttle, lastArrivalAt } = call.service
     if (call.isPush || call.isStream || call.hasFollowers) return false
@@ -148,7 +151,9 @@ export class ActiveCalls {
     return true
   }
 
-  /** The caller notices by its own clock that the deadline has passed. */
+  /**
+   * Ends a call at its deadline. Only a call that never began is refused; otherwise the caller's own timer fails it.
+   */
   #expire(call: IncomingCall): void {
     const willNeverRun = call.isQueued && !call.hasFollowers
     if (willNeverRun && call.isAwaited) this.#parts.replies.refuse(call.session, call.serial, Refusal.expired)

@@ -49,7 +49,7 @@ export class AdmissionQueue<T> {
   /**
    * Like {@link admit}, without a bound to the queue. For items that are bounded elsewhere.
    *
-   * @param isUrgent whether it gets every second free slot, however many items came before it
+   * @param isUrgent whether the item gets every second free slot, however many items came before it
    */
   enter(item: T, isUrgent = false): Exclude<Admission, 'full'> {
     if (this.running < this.concurrency) {

@@ -17,11 +17,14 @@ const log = createDebug('telepathine:work')
 
 /** Shortest time between two adverts of the load. */
 const loadMs = 1_000
-/** A change is advertised from this share on. */
+/** The smallest relative change that is advertised. */
 const changeShareMin = 0.1
 /** Time between adverts of statistics, or of changed counts of entities, when the load does not change. */
 const statsMs = 5_000
-/** Callers that get a new status while the budget holds back its advert: the busiest, then the latest. */
+/**
+ * Most callers that are sent a new status directly while the budget holds back the advert. The busiest callers come
+ * first, then the most recent.
+ */
 const toldCallersMax = 3
 
 /** Advertises the services of this peer and its load, so that all peers know them. */
@@ -124,7 +127,7 @@ export class Advertiser {
       for (const [name, value] of this.#unsent) this.#send(name, value)
       this.#advertiseLoad()
       this.#cancelTimer = undefined
-      // also when nothing could be sent: at once would be a busy loop
+      // Waits a full interval even if nothing could be sent, because an immediate retry would be a busy loop.
       this.#schedule(loadMs)
     })
   }
@@ -144,7 +147,8 @@ export class Advertiser {
     const areStatsDue = (isBusy && !this.#wasBusy) || (hasNewStats && now - this.#advertisedAt >= statsMs)
     if (!isBusy) this.#statsSince = now
     const statusBytes = encodeLoad(0, 0, status)
-    // A load average moves slowly. The user's status is copied, as its function may return one object each time.
+    // Only a user's status is measured, as a load average moves slowly. It is copied, because the user's function may
+    // change and return the same object.
     if (this.#status !== undefined) this.#surprise.see(readAdvert(statusBytes)?.[2])
     const surprise = this.#surprise.largest
     if (!areStatsDue && this.#toldStatus === undefined && !this.#hasChanged(inflight, status, statusBytes)) return
@@ -173,7 +177,10 @@ export class Advertiser {
     own.status = status
   }
 
-  /** Replies lack the status. Without it, a caller would keep choosing a worker for a low one that has long risen. */
+  /**
+   * Sends the status directly to some callers. Replies do not carry it, so a caller would otherwise keep choosing this
+   * worker by an outdated low status.
+   */
   #tell(status: unknown, statusBytes: Uint8Array): void {
     this.#roster.load(this.#port.name).status = status
     this.#toldStatus = statusBytes

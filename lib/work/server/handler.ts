@@ -5,7 +5,7 @@ import { Refusal } from '../wire/frame.js'
 
 /** The call or job that a handler serves. Calls that the handler makes are nested in it. */
 export interface HandlerContext {
-  /** On the peer's clock; Infinity for no deadline. */
+  /** The deadline, on the peer's clock; Infinity for none. */
   readonly dueAt: number
   /** Whether the handler has finished. Calls that its leftover code makes are independent. */
   readonly isFinished: boolean

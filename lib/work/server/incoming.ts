@@ -18,7 +18,7 @@ export const creditBytes = 256 * 1024
 const chunkOverheadBytes = 512
 /** Bytes of chunks that may wait here for a slow caller. */
 const queuedBytesMax = 16 << 20
-/** Values without a reader after which other work gets a turn. An endless source would block its own deadline. */
+/** After this many values without a reader, other work gets a turn. An endless source would block its own deadline. */
 export const unreadMax = 4_096
 
 /** The credit that a chunk takes. */
@@ -68,37 +68,37 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   trace: ServeTrace | undefined
   readonly arrivedAt: number
   dueAt: number
-  /** Whether it is a push without a timeout. Its deadline is set when the handler begins. */
+  /** Whether the call is a push without a timeout. Its deadline is set when the handler begins. */
   readonly hasDefaultDeadline: boolean
   previousTimed: Timed | undefined
   nextTimed: Timed | undefined
   index = -1
-  /** Holds the encoded input from `inputAt` on; undefined once the handler runs. A view of it would cost more. */
+  /** Holds the encoded input from `inputAt` on; undefined once the handler runs. An offset is cheaper than a view. */
   input: Uint8Array | undefined
   inputAt = 0
   inputBytes = 0
   /** Collects an input that arrives in pieces. */
   pieces: PieceReceiver | undefined
-  /** Its share of `heldBytes`. */
+  /** The call's share of `ServerCounts.heldBytes`. */
   heldBytes = 0
   /** `starting`: has a slot. `joined`: gets the result of another call with the same idempotency key. */
   state: 'arriving' | 'waiting' | 'starting' | 'running' | 'joined' | 'done' = 'arriving'
   /** Holds the handler of a push back until its accept has left. */
   gate: Gate | undefined
-  /** Whether the caller waits for messages about it. */
+  /** Whether the caller waits for messages about this call. */
   isAwaited = true
-  /** Whether it has ended. Its handler may still run. */
+  /** Whether the call has ended. Its handler may still run. */
   isOver = false
-  /** Whether a handler has begun for it, has returned a source of values, and has finished. */
+  /** Whether the call's handler has begun, has returned a source of values, and has finished. */
   hasBegun = false
   hasSource = false
   isFinished = false
-  /** The values that have gone to the caller. Without a stream: those that were emitted. */
+  /** The number of values sent to the caller. For a call that is no stream, the number of values emitted. */
   chunks = 0
   /** When the handler began, on the peer's clock, and how long it ran. */
   beganAt = 0
   tookMs = 0
-  /** Calls that joined this one; and the one that this call joined. */
+  /** The calls that share this call's result, and the call whose result this call shares. */
   followers: Set<IncomingCall> | undefined
   leader: IncomingCall | undefined
   nestedCalls: Set<{ abort(reason: unknown): void }> | undefined
@@ -195,7 +195,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
       return ++this.chunks % unreadMax === 0 ? this.#parts.nextTurn() : this.#parts.pause()
     }
     if (!this.isAwaited) {
-      // a handler may finish without its caller, but an endless one must not keep its slot
+      // A handler may finish without its caller, but an endless handler must not keep its slot.
       if (++this.#unread <= unreadMax) return
       throw new TelepathineError('ERR_PEER_LOST', `the caller ${this.session.name} was lost`)
     }
@@ -285,7 +285,7 @@ export class ServedCall implements Call {
   emit(chunk: unknown): Promise<void> {
     const call = this.#call
     const sent: Promise<void> = call.emit(chunk).catch((error: unknown) => {
-      // a caller that leaves must not end the process of a handler that does not await its values
+      // If the handler does not await `emit`, a caller that leaves would cause an unhandled rejection.
       if (!call.isAwaited) sent.catch(() => undefined)
       throw error
     })

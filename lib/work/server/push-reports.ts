@@ -5,7 +5,7 @@ import type { IncomingCall } from './incoming.js'
 import { isInvalidInput } from './validation.js'
 import { remedyOfStop } from '../../peer/health/aborted.js'
 
-/** Reports accepted pushes that did not succeed. Their callers cannot learn of it. */
+/** Reports accepted pushes that did not succeed. Their callers cannot learn of the failure. */
 export class PushReports {
   readonly #port: PeerPort
   readonly #counts: { dropped: number }
@@ -27,7 +27,7 @@ export class PushReports {
   }
 
   threw({ service, session, signal }: IncomingCall, thrown: unknown): void {
-    // an aborted push has been counted
+    // `lost` has already reported an aborted push.
     if (signal.aborted) return
     const name = JSON.stringify(service.name)
     const isInvalid = isInvalidInput(thrown)

@@ -76,7 +76,7 @@ export class Replies {
     message.set(bytes, messageHeadBytes + replyHeadBytes)
     if (!call.isStream) return call.session.answer(message)
     const position = this.#nextPosition(call)
-    // a caller of an earlier release would take a repeated value for a new one
+    // Without a position the value is never resent, because an earlier release would deliver it twice.
     if (position === undefined) call.session.post(message)
     else call.session.answer(position, message)
   }

@@ -44,11 +44,11 @@ export class HandlerRunner {
 
   constructor(parts: RunnerParts) {
     this.#parts = parts
-    // The socket, the batch or the call that frees a slot belongs to another request.
+    // A handler must not inherit the async context of the socket, batch or call that freed its slot.
     this.#starts = new StartQueue(parts.port, (call, now) => outsideRequest(() => this.#run(call, now)))
   }
 
-  /** Runs a call that has a slot, after those that got theirs before it. */
+  /** Runs a call that has a slot. Calls begin in the order in which they got their slots. */
   start(call: IncomingCall): void {
     call.state = 'starting'
     const { throttle, sheds } = call.service
@@ -56,7 +56,7 @@ export class HandlerRunner {
     else this.#starts.add(call)
   }
 
-  /** The handler waits until the posted messages have left. If it blocked, it would hold up the accept of its push. */
+  /** Holds a handler back until the posted messages have left. A blocking handler would delay its push's acceptance. */
   startAfterSending(call: IncomingCall): void {
     call.gate = this.#starts.gate()
   }
@@ -96,7 +96,7 @@ export class HandlerRunner {
 
   #run(call: IncomingCall, now: number): void {
     const { port, counts, calls } = this.#parts
-    // it has ended during a pause
+    // The call may have ended while it waited in the start queue.
     if (call.state !== 'starting' || calls.shed(call, now)) return
     const {
       service,
@@ -139,7 +139,7 @@ export class HandlerRunner {
     try {
       source = sourceOf(value)
     } catch (error) {
-      // such as a stream that has another reader
+      // For example, the handler has returned a web stream that is locked to another reader.
       return this.#threw(call, error)
     }
     if (source === undefined) return this.#succeeded(call, value)
@@ -207,7 +207,7 @@ export class HandlerRunner {
     call.tookMs = port.clock.now() - call.beganAt
     service.stats.finished(call.tookMs, code !== undefined)
     this.outcomes?.add(service.name, code, call.tookMs)
-    // a stream may be meant to last until its deadline
+    // A stream may be meant to last until its deadline, so its expiry is no sign of overload.
     if (service.sheds && !call.isStream) {
       const how = call.isOver ? 'aborted' : code === undefined ? 'returned' : 'threw'
       const now = call.beganAt + call.tookMs
@@ -238,7 +238,7 @@ export class HandlerRunner {
   }
 }
 
-/** A call and those that joined it. The joined calls are independent then. */
+/** Returns a call and the calls that joined it, and detaches them from each other. */
 function takeGroup(call: IncomingCall): IncomingCall[] {
   const all = call.followers === undefined ? [call] : [call, ...call.followers]
   call.followers = undefined

@@ -240,7 +240,7 @@ export class Server {
     const { service, key } = call
     const hash = key === undefined || call.isStream ? undefined : hashOf(bytes.subarray(at, end))
     if (key !== undefined && hash !== undefined && this.#isRepeated(call, key, hash)) return
-    // a pause between handlers must not cause refusals
+    // Handlers that only wait for a pause begin now, so that the slots they hold cause no refusal.
     if (!service.slots.hasRoom(this.#mayHoldMore)) this.runner.catchUp()
     if (call.isOver) return
     const admission = service.slots.admit(call, this.#mayHoldMore)
@@ -285,7 +285,10 @@ export class Server {
     return true
   }
 
-  /** The leader goes on while any call has joined it. Of repeated pushes, the one that lasts longest stays. */
+  /**
+   * Lets a call share the leader's result. The leader runs while it has followers. Of repeated pushes only the push
+   * with the latest deadline is kept, so they cannot pile up.
+   */
   #join(call: IncomingCall, leader: IncomingCall): void {
     const followers = (leader.followers ??= new Set())
     const twin = call.isPush ? [...followers].find(({ isPush }) => isPush) : undefined

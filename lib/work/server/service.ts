@@ -22,7 +22,7 @@ export class Service<C extends Indexed = Indexed> {
   readonly settings: ServiceSettings
   /** Shared by calls and durable jobs. */
   readonly slots: AdmissionQueue<C | JobTurn>
-  /** False if its handler sheds and throttles calls by itself. */
+  /** False if the service's handler sheds and throttles calls by itself. */
   sheds = true
   shedder: Shedder | undefined
   lastArrivalAt = -Infinity
@@ -31,11 +31,11 @@ export class Service<C extends Indexed = Indexed> {
   readonly stats = new StatsWindow()
   /** Calls that are not over, or whose handlers still run. Bounded by concurrency, queue and the sessions. */
   readonly calls = new UnorderedList<C>()
-  /** Whether it is being withdrawn and refuses new calls. */
+  /** Whether the service is being withdrawn and refuses new calls. */
   isDraining = false
-  /** Whether its peer stops, so that it takes only the calls of that peer. */
+  /** Whether the peer is stopping, so that the service accepts only that peer's own calls. */
   isRetired = false
-  /** Whether a layer waits for its calls in a stop, and reports their loss. */
+  /** Whether a layer waits for the service's calls in a stop, and reports their loss. */
   isOfLayer = false
   /** Called when {@link calls} becomes empty. */
   onEmpty: () => void = () => undefined

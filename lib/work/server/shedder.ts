@@ -10,7 +10,7 @@ type Ending = 'returned' | 'threw' | 'aborted'
 
 /** Times that differ by less than this share of a call's timeout count as equal. */
 const smallShare = 0.05
-/** A call needs this much more time than an expired one ran. */
+/** A call must have this factor more time left than an expired call ran. */
 const margin = 1.25
 
 /** A failure just before the deadline counts too: the caller's timer, or that of a nested call, may fire first. */
@@ -18,7 +18,7 @@ export function hasExpired({ arrivedAt, dueAt }: CallTimes, how: Ending, now: nu
   return now >= dueAt - (how === 'returned' || dueAt === Infinity ? 0 : (dueAt - arrivedAt) * smallShare)
 }
 
-/** A call is shed only to make room for a fresh one. A burst without calls behind it ends by itself, and may finish. */
+/** Whether shedding a call makes room for a fresh call. A burst with no later calls ends by itself, and is not shed. */
 export function makesRoom({ arrivedAt, dueAt }: CallTimes, lastArrivalAt: number, now: number): boolean {
   const timeoutMs = dueAt - arrivedAt
   return lastArrivalAt - arrivedAt > timeoutMs * smallShare && now - lastArrivalAt < timeoutMs / 2
@@ -39,12 +39,12 @@ export class Shedder {
   /** A call with more time left than this does not set off the shedding. Infinity once a call has been shed. */
   #doubtMs = 0
   #expiredAt: number
-  /** Of the last call that has expired. */
+  /** The timeout of the call that expired last. */
   #timeoutMs = 0
 
   /**
-   * The code of a call has ended. Returns the shedder for the next calls: none before the first expiry, and none once
-   * the backlog has ended.
+   * Called when a call's handler has ended. Returns the shedder for the next calls: none before the first expiry, and
+   * none once the backlog has ended.
    */
   static after(shedder: Shedder | undefined, call: CallTimes, how: Ending, now: number): Shedder | undefined {
     if (hasExpired(call, how, now)) return shedder === undefined ? new Shedder(now) : shedder.#expired(call, now)
@@ -64,7 +64,7 @@ export class Shedder {
   }
 
   #expired({ arrivedAt, beganAt, dueAt }: CallTimes, now: number): this {
-    // calls that ran side by side count once
+    // Calls that ran concurrently count as one expiry, so that a single stall does not start the shedding.
     if (beganAt < this.#expiredAt) return this
     const [timeoutMs, ampleMs] = [dueAt - arrivedAt, (now - beganAt) * margin]
     // a call that hangs for all its time shows nothing about the time that others need

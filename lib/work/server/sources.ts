@@ -4,13 +4,13 @@ import type { Timers } from '../../common/async/timers.js'
 import { within } from '../../common/async/wait.js'
 import { warnOnce } from '../../common/warnings.js'
 
-/** How long a source that is told to end keeps its slot for its clean-up, and how long for a pending read. */
+/** How long a closing source keeps its slot: `closeMs` for its clean-up, and `readMs` for a pending read. */
 const closeMs = 1_000
 const readMs = 50
 
 /** The values of a handler. */
 export interface Source {
-  /** Whether it is a stream of Node.js or of the web, whose chunks are parts of one result. */
+  /** Whether the source is a stream of Node.js or of the web, whose chunks are parts of one result. */
   readonly isReadable: boolean
   next(): Step | Promise<Step>
   close(): unknown
@@ -32,7 +32,7 @@ interface Step {
 /** The source that a handler returned; undefined for a plain value. */
 export function sourceOf(value: unknown): Source | undefined {
   if (typeof value !== 'object' || value === null) return undefined
-  // The `return` of a stream's iterator waits for the pending read, which may never end.
+  // Uses a reader, because `return` on a stream's iterator waits for the pending read, which may never end.
   if (Symbol.asyncIterator in value && value instanceof ReadableStream) {
     const reader = value.getReader()
     return { isReadable: true, next: () => reader.read(), close: () => reader.cancel() }
@@ -41,7 +41,7 @@ export function sourceOf(value: unknown): Source | undefined {
   if (iterator === undefined) return undefined
   const next = (): Step | Promise<Step> => iterator.next()
   if (!isReadable(value)) return { isReadable: false, next, close: () => iterator.return?.() }
-  // a stream that was never read has no listener for its errors
+  // A stream that was never read has no error listener, so an error in `destroy` would end the process.
   return { isReadable: true, next, close: () => value.on('error', ignore).destroy() }
 }
 

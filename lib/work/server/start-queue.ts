@@ -1,10 +1,10 @@
 import { type Deferred, deferred } from '../../common/async/wait.js'
 import type { PeerPort } from '../../peer/port.js'
 
-/** Handlers may keep the event loop for this long before it gets some turns. A timer shows that it has turned. */
+/** Handlers may block the event loop for this long before they pause. A timer detects whether the loop has turned. */
 const busyMsMax = 100
 const watchMs = 20
-/** Turns in which a result passes the session and the connection, also after a stall. */
+/** The length of a pause: enough turns for a result to pass the session and the connection, even after a stall. */
 const pauseTurns = 8
 
 /** Opens when the messages of one turn of the event loop have been written. */
@@ -55,7 +55,7 @@ export class StartQueue<T extends { readonly gate: Gate | undefined }> {
     return gate
   }
 
-  /** Begins all that wait, without a pause. */
+  /** Begins all waiting items, without a pause. */
   catchUp(): void {
     this.#runItems(false)
   }
@@ -67,7 +67,7 @@ export class StartQueue<T extends { readonly gate: Gate | undefined }> {
 
   #mustPause(now: number): boolean {
     if (this.#isPaused) return true
-    // virtual time stands still while a handler runs
+    // A simulation needs no watch, because virtual time stands still while a handler runs.
     if (this.#watchedAt === Infinity && this.#port.isReal) this.#watch(now)
     return now - this.#watchedAt > busyMsMax
   }

@@ -1,11 +1,11 @@
 import { types } from 'node:util'
 
-/** Weight of the latest step in the usual one. */
+/** Weight of the latest step in the moving average of steps. */
 const weight = 0.2
 
 /**
  * Measures how much a worker's status has changed. A status has no scale, so each step counts as a multiple of the
- * usual one: any change of a constant status is large, and the noise of a restless one is small.
+ * average step: any change of a constant status is large, and the noise of a fluctuating status is small.
  */
 export class Surprise {
   /** The largest step since the last advert, in usual steps. */
@@ -13,7 +13,7 @@ export class Surprise {
   #last: unknown
   #usualStep: number | undefined
 
-  /** Call it at regular times, with a status that no one changes later. */
+  /** Records a status. Call it at regular intervals, and do not mutate the status afterwards. */
   see(status: unknown): void {
     const step = this.#usualStep === undefined ? 0 : distance(status, this.#last)
     const usual = this.#usualStep ?? 0

@@ -15,7 +15,7 @@ const probeShare = 1 / 16
 const roundShare = 1 / 2
 /** The share of its timeout for which a call may wait. It needs the rest for the lag before and after that wait. */
 const waitShare = 1 / 3
-/** A healthy process has turns of some milliseconds, so one impatient caller must not set the bar lower. */
+/** Shorter timeouts count as this long. Otherwise one impatient caller would make a healthy process seem blocked. */
 const timeoutMsMin = 200
 
 const probes = new WeakMap<Handler, Probe>()
@@ -44,7 +44,7 @@ export class Throttle {
   #onFinished: (() => void) | undefined
   /** Whether a probe has shown that the process is blocked. */
   #isBlocked = false
-  /** Of the latest call that has one. */
+  /** The timeout of the latest call that has a deadline. */
   #timeoutMs = timeoutMsMin
   #retriesEndAt = -Infinity
 
@@ -71,7 +71,10 @@ export class Throttle {
     else this.#fill()
   }
 
-  /** A blocked process reads its calls late. Their callers give up first, so a `Shedder` may see no expiry. */
+  /**
+   * Whether to shed a call that has waited too long in a blocked process. Such a process reads calls late, and their
+   * callers cancel first, so a `Shedder` may see no expiry.
+   */
   sheds(call: CallTimes, lastArrivalAt: number, now: number): boolean {
     if (!this.#isBlocked || now - call.arrivedAt <= (call.dueAt - call.arrivedAt) * waitShare) return false
     if (!makesRoom(call, lastArrivalAt, now)) return false
@@ -79,7 +82,7 @@ export class Throttle {
     return true
   }
 
-  /** Shedding empties the queue for a moment, but the retries are on their way. */
+  /** Expected retries count as backlog, or the throttle would switch off whenever shedding empties the queue. */
   #hasBacklog(now: number): boolean {
     return this.#waiting.size > 0 || now < this.#retriesEndAt
   }
@@ -133,7 +136,7 @@ export class Throttle {
     let [finished, lagMs] = [0, 0]
     this.#onFinished = () => {
       if (++finished >= Math.floor(this.#limit)) served.resolve()
-      // a chain of calls within one turn would block the process at any limit
+      // The next call begins in a later turn. A chain of calls within one turn would block the process at any limit.
       clock.soon(() => this.#fill())
     }
     this.#fill()

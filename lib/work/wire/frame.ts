@@ -56,7 +56,7 @@ export const MessageKind = {
   verifyAwaited: 23,
   /** Answers a probe. */
   load: 24,
-  /** So many chunks of a stream were sent before the output that follows. */
+  /** The number of a stream's chunks that were sent before the output that follows. */
   position: 25,
   /** A load advert without statistics, for a peer with the addition `loads`; see `server/advertiser.ts`. */
   advert: 26,

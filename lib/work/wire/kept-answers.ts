@@ -3,7 +3,7 @@ import type { Clock } from '../../common/time/clock.js'
 /** The caller is asked for a confirmation after this time, or at once for so many bytes. */
 const confirmMs = 1_000
 const confirmBytes = 32 * 1024
-/** Beyond this, the answers are given up. A broken connection then ends their calls as lost. */
+/** Beyond this size, the kept answers are dropped. A broken connection then ends their calls as lost. */
 const keptBytesMax = 16 << 20
 
 /** A message, or two that must share a frame. */
@@ -25,7 +25,7 @@ export class KeptAnswers {
   readonly #session: AnswerSession
   #recent: Answer[] = []
   #recentBytes = 0
-  /** The answers before the probe that is on its way. */
+  /** The answers that the pending probe will confirm. */
   #probed: Answer[] | undefined
   #cancelTimer: (() => void) | undefined
 

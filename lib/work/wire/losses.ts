@@ -74,14 +74,14 @@ export class Losses {
     const peer = session.name
     if (this.#silences.has(peer)) return
     const silence = new Silence(port, peer, {
-      // a peer without a dispatcher would reject the frame
+      // An idle session sends no greeting, because the other peer may have no dispatcher and would reject the frame.
       greet: () => !session.isIdle && session.greet(),
       hasCalls: () => !session.isIdle || port.backlog(peer) > 0,
       lost: () => {
         this.#endSilence(peer)
         if (port.isConnected(peer)) return
         if (!this.#isLive(peer)) return this.#ended(session)
-        // newer calls wait for a dial, and go elsewhere if it fails
+        // Only sent calls are lost. Unsent calls wait for a dial, and go to another worker if the dial fails.
         this.#server.callerLost(session)
         this.#client.workerLost(session, 'sent')
       },
@@ -132,7 +132,7 @@ export class Losses {
     this.#sessions.endIdle(session)
   }
 
-  /** A dial has had no answer. The calls that waited for it go elsewhere. The others may be at a peer that blocks. */
+  /** Handles an unanswered dial. Unsent calls go to other workers. Sent calls wait, as the peer may only be blocked. */
   #unreached(session: Session): void {
     session.discard()
     const hasBegunCalls = session.outgoing.values().some(({ mayHaveLeft }) => mayHaveLeft) || session.incoming.size > 0
@@ -151,7 +151,7 @@ export class Losses {
     const incarnation = this.#memberIncarnation(peer)
     // a frame can bring a new incarnation before the membership does
     if (incarnation !== undefined && incarnation !== session.formerIncarnation) this.isCurrent(session, incarnation)
-    // it may have taken this peer for dead too, and ended its calls
+    // The other peer may have declared this peer dead too, and ended the calls between them.
     if (wasSilent) this.#verify(session)
   }
 
@@ -166,14 +166,16 @@ export class Losses {
     }
     if (!hasLeft && this.#silences.has(peer)) return this.#client.workerSilent(session)
     if (!hasLeft || !session.isConnected || session.isIdle) return this.#ended(session)
-    // Its leave can overtake its last results.
+    // The session stays open for a moment, because a peer's leave message can overtake its last results.
     this.#parting.set(
       session,
       this.#port.clock.after(partingMs, () => this.#parted(session)),
     )
   }
 
-  /** The connection of a peer that has left is closed, or should be. Returns false for other peers. */
+  /**
+   * Ends the session of a peer that has left, once its connection closes or times out. Returns false for other peers.
+   */
   #parted(session: Session): boolean {
     const cancelTimer = this.#parting.get(session)
     if (cancelTimer === undefined) return false
@@ -196,7 +198,7 @@ export class Losses {
     this.#server.connectionLost(session)
   }
 
-  /** Both sides repeat their answers and list their calls, so that lost ones fail at once and running ones go on. */
+  /** Both sides repeat their answers and list their calls, so that lost calls fail at once and running calls go on. */
   #reconnected(session: Session): void {
     session.isInterrupted = false
     this.#server.reconnected(session)
@@ -240,7 +242,10 @@ export class Losses {
     return standing && incarnation32(standing.incarnation)
   }
 
-  /** Other peers take a new incarnation for a restart and drop their calls with this peer, even if it went on. */
+  /**
+   * Verifies all calls after this peer has begun a new incarnation while running. Other peers take the new incarnation
+   * for a restart, and drop their calls with this peer.
+   */
   followOwnIncarnation(): void {
     if (this.#incarnation === this.#port.incarnation) return
     this.#incarnation = this.#port.incarnation

@@ -46,7 +46,7 @@ function takeFromCaller({ port, server }: MessageReceivers, session: Session, me
       server.replies.answerProbe(session)
       return at === end
     default:
-      // a later release sent it
+      // An unknown kind comes from a later release, so it is skipped and the frame stays valid.
       port.counters.unknownFrames++
       return true
   }

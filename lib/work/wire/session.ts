@@ -12,7 +12,7 @@ export class PeerSession<Outgoing extends Numbered = Numbered, Incoming extends 
   readonly name: string
   /** The other peer's latest known incarnation, in 32 bits; 0 while it is unknown. */
   incarnation = 0
-  /** The incarnation that it replaced; 0 for none. */
+  /** The other peer's previous incarnation; 0 for none. */
   formerIncarnation = 0
   /** Whether a connection is open, as far as the port has reported. */
   isConnected: boolean
@@ -42,7 +42,7 @@ export class PeerSession<Outgoing extends Numbered = Numbered, Incoming extends 
     this.name = name
     this.#isSelf = isSelf
     this.#owner = owner
-    // the peers are mostly connected before their first call
+    // The connection usually predates the session, so no event would report it.
     this.isConnected = isSelf || owner.port.isConnected(name)
     this.answers = isSelf ? undefined : new KeptAnswers(owner.port.clock, this)
     this.pieces = new PieceSender(owner.port.clock, (kind, serial, offset, isLast, bytes) => {

@@ -2,12 +2,12 @@ import type { PeerPort } from '../../peer/port.js'
 
 /** Longest unbroken silence of a peer that calls wait for. */
 export const silenceMsMax = 300_000
-/** The same without calls. A blocked peer may not have read its last results, or not have sent its first call. */
+/** Longest silence of a peer without known calls. A blocked peer may have results to read, or a call to send. */
 const idleMsMax = 60_000
-/** Pause between two checks. It grows, as each leaves a connection in the accept queue of a blocked process. */
+/** Pause between two checks. It grows, as each check leaves a connection in the accept queue of a blocked process. */
 const pauseMsMin = 1_000
 const pauseMsMax = 5_000
-/** Frames wait so long for the membership to list their sender as alive, and at most so many. */
+/** How long frames wait for the membership to list their sender as alive, and how many frames may wait. */
 const revivalMs = 250
 const heldFramesMax = 256
 

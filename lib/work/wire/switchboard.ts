@@ -146,15 +146,16 @@ export class Switchboard implements PeerObserver {
   withdraw(service: LocalService): void {
     this.roster.offer(this.port.name, service.name, undefined)
     this.#adverts.withdraw(service)
-    // a layer may withdraw a service while the peer stops
+    // A layer may withdraw a service during the peer's stop. That must not leave the advert timer running.
     if (!this.#isOpen) this.#adverts.stop()
   }
 
   /**
    * Resolves when callers seem to know which services were withdrawn; see {@link Server.whenRedirected}.
    *
-   * A stalled caller runs its timers before it reads of the withdrawal, and would lose their calls on a closed
-   * connection. So each caller must first answer a probe, within the rest of the grace, even if it counts as dead.
+   * A stalled caller runs its timers before it reads of the withdrawal, and would lose the calls that they make on a
+   * closed connection. So each caller must first answer a probe, within the rest of the grace, even if it counts as
+   * dead.
    */
   async callersRedirected(graceMs = 0): Promise<void> {
     if (this.server.counts.served === 0) return

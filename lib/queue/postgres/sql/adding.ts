@@ -1,4 +1,4 @@
-/** New jobs. */
+/** The SQL functions that add jobs. */
 import { bytesMax, clock, entry, has, helper, isIn, linkBytes, linksMax, rowsMax } from './define.js'
 import { recheckMsMin } from './waits.js'
 
@@ -71,10 +71,10 @@ const expiredOf = (tokens: string): string =>
   `array(select token from jobs where token = any(${tokens}) and ${isIn('done', 'failed')} and due + 0 <= now_ms)`
 
 /**
- * Stores jobs from the inbox, and new ones. The first one of each token wins, also if it is still in the inbox.
+ * Stores jobs from the inbox, and new jobs. The first job with each token wins, also if it is still in the inbox.
  *
  * The links of an expired job must go before its key is used again. If they are too many for one statement, and with
- * `may_postpone`, no job is stored yet: the staged ones return to the inbox, and the caller sends the others again.
+ * `may_postpone`, no job is stored yet: the staged jobs return to the inbox, and the caller sends the new jobs again.
  */
 const admit = helper(
   'admit(staged @.inbox[], added @.inbox[], may_postpone boolean, now_ms bigint)',
@@ -123,7 +123,7 @@ begin
 end`,
 )
 
-/** Tells this queue from those in other databases and on other servers. A standby has the same place. */
+/** Distinguishes this queue from queues in other databases and on other servers. A standby has the same place. */
 const place = entry(
   'place',
   `
@@ -142,7 +142,8 @@ end`,
  * it does not see. It keeps the final outcomes that it sees, as they may expire before the commit.
  * For a `DedupedArgument` it returns the token instead, and locks the waiting job.
  *
- * A paused process has lost its row, and a moved database has another place. So either one proves the right database.
+ * Either the process's row or a matching place proves that the client uses the queue's database. Both are accepted,
+ * because a stalled process loses its row, and a moved database has another place.
  */
 const stage = entry(
   'stage',

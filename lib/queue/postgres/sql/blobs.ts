@@ -41,7 +41,7 @@ begin
 end`,
 )
 
-/** Leaves a blob to the sweep, as a removal costs by the bytes. */
+/** Marks a blob as expired and leaves it to the sweep, because deleting takes time in proportion to the size. */
 const expire = helper(
   'expire_blob(name text)',
   'void',
@@ -51,7 +51,7 @@ begin
 end`,
 )
 
-/** Returns whether more may have expired. */
+/** Removes expired blobs. Returns whether more may be left. */
 const sweep = helper(
   'sweep_blobs(before_ms bigint)',
   'boolean',
@@ -87,7 +87,7 @@ begin
 end`,
 )
 
-/** Returns a blob in pieces, as the text of a large one would exceed the longest string. Null: it is gone. */
+/** Returns a blob in pieces, as the text of a large blob would exceed the longest string. Null: the blob is gone. */
 const read = entry(
   'blob',
   `

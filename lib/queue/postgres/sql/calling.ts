@@ -53,7 +53,7 @@ end`,
 
 /**
  * Calls `stage` on the user's connection, and returns a `Staged`. No function of PostgreSQL shows whether a transaction
- * block is open. But outside of one, a procedure's commit is refused for another reason: its exception handler.
+ * block is open. But outside a block, a procedure's commit is refused for another reason: its exception handler.
  */
 const enqueue = `
 create procedure @.enqueue#(args text, payload bytea, inout it text) language plpgsql as $$

@@ -11,14 +11,14 @@
 import { helper, isIn, neverMs, rowsMax } from './define.js'
 import { recheckMsMin } from './waits.js'
 
-/** The sweep looks at an id this long after its job is due, and again after the second time. */
+/** The sweep first checks an id this long after its job is due. Later checks use the interval below. */
 const firstCheckMs = 60_000
 const checkMs = 3_600_000
-/** Most ids for whose locks one step waits a millisecond in vain. */
+/** Most lock timeouts in one step. Each costs the step a millisecond. */
 const timeoutsMax = 20
 
 const isOpen = isIn('ready', 'delayed', 'blocked', 'held')
-/** A worker that was taken for dead may still run its job, and finish it. */
+/** Excludes doubtful jobs, because a worker that was declared dead may still run such a job and finish it. */
 const isWaiting = `${isIn('ready', 'delayed', 'blocked')} and holder is null and not is_doubtful`
 
 /** Locks an id for the user's transaction. It waits for other transactions as long as the user's settings allow. */
@@ -86,7 +86,8 @@ end`,
 )
 
 /**
- * Inserts the rows of ids. False if another transaction is inserting one of them: no clause of `insert` skips those.
+ * Inserts the rows of ids. False if another transaction is inserting one of them: no clause of `insert` skips such
+ * rows.
  */
 const tryInsert = `
 create function @.try_insert_ids#(ids text[]) returns boolean language plpgsql set lock_timeout = '1ms' as $$
@@ -98,7 +99,7 @@ exception when lock_not_available then
 end$$;
 `
 
-/** Applies a list of `DedupedArgument` with different ids. Those without an event were not tried. */
+/** Applies a list of `DedupedArgument` with different ids. Items without an event were not tried. */
 const dedupeSome = helper(
   'dedupe_some(list jsonb, now_ms bigint)',
   'setof json',

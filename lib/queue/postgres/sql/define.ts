@@ -14,7 +14,10 @@ export const leaseMs = 10_000
 export const rowsMax = 1_000
 /** Most rows that one part of a statement only compares or counts. */
 export const comparedMax = 10_000
-/** A statement returns no further jobs, outcomes or values after this many bytes, so a slow link is in time. */
+/**
+ * A statement returns no further jobs, outcomes or values after this many bytes, so that it meets its time limit on a
+ * slow link.
+ */
 export const bytesMax = 1 << 20
 /**
  * Most bytes, as they travel, of one kind of argument; only a single item may have more. The server counts the upload
@@ -23,7 +26,7 @@ export const bytesMax = 1 << 20
 export const sentBytesMax = 1 << 19
 /** A link to a predecessor costs the server about as much as this many bytes of a job. */
 export const linkBytes = 400
-/** One part of a statement begins with no further job after this many links. */
+/** One part of a statement takes no further job once it has handled this many links. */
 export const linksMax = Math.floor(bytesMax / linkBytes)
 
 /** The expiry of a successor's wait; see `deduping.ts`. No job with `after` has it. */
@@ -67,12 +70,12 @@ export function isIn(...states: readonly string[]): string {
   return `state || '' in (${states.map((state) => `'${state}'`).join(', ')})`
 }
 
-/** Whether `holder` is one of the process with this id; see `../holders.ts`. */
+/** Whether `holder` belongs to the process with this id; see `../holders.ts`. */
 export function isHolderOf(process: string): string {
   return `holder between ${process} and (left(${process}::text, -4) || 'ffff')::uuid`
 }
 
-/** Whether the arguments have a field. Migration tools take the operator for that for a placeholder. */
+/** Whether the arguments have a field. Avoids the operator `?`, which migration tools mistake for a placeholder. */
 export function has(field: string): string {
   return `(args->'${field}' is not null)`
 }

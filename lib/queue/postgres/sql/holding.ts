@@ -4,16 +4,16 @@ import { priorityMax } from '../wire.js'
 import { bytesMax, clock, comparedMax, helper, isIn, leaseMs, rowsMax } from './define.js'
 import { recheckMsMin } from './waits.js'
 
-/** Pause before a rate limit is read again that another process has locked. */
+/** Pause before retrying a rate limit whose row another process has locked. */
 const contendedMs = 5
-/** A search that passes more index entries of jobs that are gone shows an old snapshot, which keeps those entries. */
+/** If a search passes more dead index entries than this, an old snapshot is keeping them from being removed. */
 const passedMax = 3_000
 /** Floors stay this many serials behind, as jobs with lower ids may still be committed. */
 const floorLag = 500
 
 /**
  * Finds the first ready job of a service. While an old snapshot makes that search long, it also returns floors: for
- * each rank, an id below which it found no job. A search with floors begins there, and misses jobs that came back.
+ * each rank, an id below which it found no job. A search with floors begins there, and misses requeued jobs.
  */
 const findHead = helper(
   'find_head(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint)',
@@ -159,7 +159,7 @@ end`,
 
 /**
  * Applies a list of `Change`, with at most one for each token. A process that was taken for dead may still change a job
- * that no other has taken since, and may finish any job that has no outcome.
+ * that no other process has taken since, and may finish any job that has no outcome.
  */
 const change = helper(
   'change(me uuid, changes jsonb, keep bigint, now_ms bigint)',

@@ -3,12 +3,14 @@ import { bytesMax, clock, entry, helper, rowsMax } from './define.js'
 
 /** A statement removes no further items after this many bytes. */
 const removedBytesMax = 16 * bytesMax
-/** As many as a statement can write, so that the sweep keeps up. */
+/** Most items that one sweep removes. It covers all that a statement can write, so that the sweep keeps up. */
 const sweptMax = 2 * rowsMax
 
-/** The clock is read for each row, as the statement may have waited for the one before. */
+/** The clock is read for each row, as the statement may have waited for the previous row's lock. */
 const isLive = `case when items.expires is null then true else items.expires > ${clock} end`
-/** An update has this long for its next try. Other changes wait no longer if its process dies. */
+/**
+ * How long a claim reserves a key for an update's next try. A dead process blocks other changes no longer than this.
+ */
 const claimMs = 1_000
 /** Each change of a live item obeys this one rule: the oldest claim goes first. */
 const hasTurn = `case when items.claim is null or given.claim <= items.claim then true
@@ -16,8 +18,8 @@ const hasTurn = `case when items.claim is null or given.claim <= items.claim the
 const isGiven = 'store = given.store and key = given.key'
 
 /**
- * Takes a list of `ItemRequest`, and returns an `ItemAnswer` for each of the first ones. The reads go first, and end
- * the list when they have returned many bytes.
+ * Takes a list of `ItemRequest`, and returns an `ItemAnswer` for each request that it handles. The reads go first, and
+ * end the list when they have returned many bytes.
  */
 const useItems = entry(
   'use_items',
@@ -74,7 +76,10 @@ begin
 end`,
 )
 
-/** Lists or removes one page. Returns the first key of the next page, and the keys. No UTF-8 has the byte ff. */
+/**
+ * Lists or removes one page. Returns the first key of the next page, and the keys. The byte ff ends the range of a
+ * prefix, because UTF-8 never contains it.
+ */
 const pageItems = entry(
   'page_items',
   `
@@ -108,7 +113,7 @@ begin
 end`,
 )
 
-/** Removes expired items, and waits for none. Returns whether more may be left. */
+/** Removes expired items, and skips locked rows. Returns whether more may be left. */
 const sweepItems = helper(
   'sweep_items(now_ms bigint)',
   'boolean',

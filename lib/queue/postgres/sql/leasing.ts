@@ -1,7 +1,7 @@
 /** The leases of processes, and what happens at their end. */
 import { clock, entry, isHolderOf, isIn, isPaged, leaseMs, nextPage, rowsMax } from './define.js'
 
-/** Prolongs or creates a lease, from the JSON `args`. Without `peers` the listed ones stay. */
+/** Prolongs or creates a lease, from the JSON `args`. Without `peers` the stored peers stay. */
 export function renewal(args: string): string {
   return `insert into @.processes as old (id, peers, expires)
   values ((${args}->>'process')::uuid, array(select jsonb_array_elements_text(${args}->'peers')), ${clock} + ${leaseMs})

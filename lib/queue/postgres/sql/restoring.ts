@@ -4,7 +4,10 @@ import { clock, helper } from './define.js'
 
 const { format, release } = formatOf('database')
 
-/** More serials than a queue uses between two moves. 8,000 such leaps stay below the largest safe integer. */
+/**
+ * How far a sequence jumps after a move: more serials than a queue uses between two moves. 8,000 leaps stay below the
+ * largest safe integer.
+ */
 const leap = 2 ** 40
 
 /**
@@ -22,7 +25,8 @@ where name not in (select name from @.counters) on conflict do nothing;
  * Logical replication copies rows and no sequences. The counter `serials` is a recent serial, so it shows a sequence
  * that went back. Release 1.2.0 lacks that counter, and has stayed below the first leap.
  *
- * It runs as the owner, as other roles may not set the sequence. It writes no row, so a user's transaction can call it.
+ * The function runs as the owner, as other roles may not set the sequence. It writes no row, so a user's transaction
+ * can call it.
  */
 const raiseSerials = `
 create function @.raise_serials#() returns void language plpgsql security definer set search_path = @, pg_temp as $$

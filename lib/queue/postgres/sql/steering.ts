@@ -43,7 +43,10 @@ begin
 end`,
 )
 
-/** Cancels a job, or discards a dead letter. The holder stays in the row, which shows it that the job was cancelled. */
+/**
+ * Cancels a job, or discards a dead letter. The holder stays in the row, so that the holder learns that the job was
+ * cancelled.
+ */
 const abort = entry(
   'abort',
   `
@@ -172,7 +175,10 @@ const emptyInboxOnce = `if not ${isPaged} then perform from empty_inbox#(null, n
 
 const [noHolder, lastHolder] = ['0', 'f'].map((digit) => `'${digit.repeat(32)}'`)
 
-/** The holder with whose jobs a page of held jobs ends; null if all others fit. No holder has very many. */
+/**
+ * The holder with whose jobs a page of held jobs ends; null if all remaining jobs fit. The jobs per holder are bounded,
+ * and so is the page.
+ */
 function holderAfter(previous: string): string {
   return `(select holder from jobs where state = 'held' and holder > ${previous} and ${isPaged}
     order by holder offset ${comparedMax - 1} limit 1)`

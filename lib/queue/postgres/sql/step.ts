@@ -7,7 +7,7 @@ const sweptMax = 2_000
 /** The counter `serials` follows the sequence at this distance, so that its row changes rarely. */
 const serialsLag = 1_000
 
-/** Removes what has expired, and ends the delays of jobs that have no free consumer. One process does it at a time. */
+/** Removes what has expired, and ends the delays of jobs that have no free consumer. One process sweeps at a time. */
 const sweep = helper(
   'sweep(now_ms bigint)',
   'setof json',
@@ -37,7 +37,7 @@ end`,
 
 /**
  * Ends requests for locks, and tries others. Requests of a process whose lease has ended lose their place. The first
- * request in line is granted if it is of this process, even if that has tried another one.
+ * request in line is granted if it belongs to this process, even if the step tried a later request.
  */
 const lock = helper(
   'lock(me uuid, ended bigint[], tried jsonb, now_ms bigint)',

@@ -43,7 +43,7 @@ end`,
 
 /**
  * Takes a list of `Replacement`. Returns the position and new revision of each that succeeds. A new row gets its
- * revision once it is inserted: until then, another process may create and remove one with a higher revision.
+ * revision once it is inserted: until then, another process may create and remove the same key with a higher revision.
  */
 const replace = entry(
   'replace',
@@ -84,7 +84,7 @@ end`,
 /**
  * Returns a new mark, and the records whose transactions the snapshot of the given mark did not see. A mark is a
  * snapshot and an era. A removed record and a new server both begin another era, in which any record may differ.
- * Further pages compare with the mark of the first.
+ * Further pages compare with the mark of the first page.
  */
 const recordChanges = entry(
   'record_changes',

@@ -147,13 +147,13 @@ create table @.dedupes (
 create index dedupes_due on @.dedupes (due);
 `
 
-/** A change of the tables. It runs unless the table or index exists that it creates. */
+/** A change of the tables. It is skipped if the table or index in `creates` exists. */
 export interface TableChange {
   readonly creates: string
   readonly sql: string
 }
 
-/** All changes, oldest first. A released one is never edited. */
+/** All changes, oldest first. Never edit a released change: existing databases would not run it again. */
 export const tableChanges: readonly TableChange[] = [
   { creates: 'format', sql: firstTables },
   { creates: 'fences', sql: fences },

@@ -4,7 +4,10 @@
  */
 import { helper, isIn, leaseMs, linksMax, neverMs, rowsMax } from './define.js'
 
-/** Nudges end a wait. Two transactions can miss each other, so waiters are checked again, ever more rarely. */
+/**
+ * A nudge normally ends a wait. Two transactions can miss each other, so waiters are also rechecked at growing
+ * intervals.
+ */
 export const recheckMsMin = 200
 const recheckMsMax = 3_600_000
 
@@ -12,7 +15,8 @@ const recheckMsMax = 3_600_000
  * Returns the `Readiness` of a locked job, and the number of links that it has read. Removes the links of successes.
  * One query reads all predecessors, so none is missed on its way out of the inbox.
  *
- * Without `is_thorough` it stops at the first open predecessor. It begins with the newest, which usually ends last.
+ * Without `is_thorough` it stops at the first open predecessor. It begins with the newest predecessor, which usually
+ * ends last.
  */
 const examine = helper(
   'examine(job text, is_thorough boolean, out readiness jsonb, out cost integer)',
@@ -49,8 +53,8 @@ end`,
 )
 
 /**
- * Makes locked jobs ready, unless they wait for predecessors. `is_due`: their time has come, and no nudge. Jobs beyond
- * the limit of links are due for a later step.
+ * Makes locked jobs ready, unless they wait for predecessors. `is_due`: the jobs' due time caused the call, and not a
+ * nudge. Jobs beyond the limit of links are due for a later step.
  */
 const promote = helper(
   'promote(tokens text[], is_due boolean, now_ms bigint)',
@@ -113,7 +117,9 @@ begin
 end`,
 )
 
-/** Ends the waits of locked jobs: those with a failed predecessor, and those whose last one may have succeeded. */
+/**
+ * Ends the waits of locked jobs: `doomed` have a failed predecessor, and `relieved` may have no open predecessor left.
+ */
 const release = helper(
   'release(doomed text[], relieved text[], now_ms bigint)',
   'setof json',
@@ -135,7 +141,10 @@ begin
 end`,
 )
 
-/** Passes committed outcomes on to their waiters. Predecessors that finish together do not see each other before. */
+/**
+ * Passes committed outcomes on to their waiters. Predecessors that finish together cannot see each other's outcomes
+ * before they commit.
+ */
 const followNudges = helper(
   'follow_nudges(now_ms bigint)',
   'setof json',
