@@ -14,7 +14,7 @@ import { toError } from '../../common/thrown.js'
 import { createDebug } from '../../common/debug.js'
 import { isThenable } from '../../common/arguments.js'
 import { type Reporter, warnUnheard } from '../../common/warnings.js'
-import { ListenerTree, literalSegments, safe } from './listener-tree.js'
+import { joined, ListenerBranch, pathOf } from './listeners.js'
 
 const log = createDebug('telepathine:peer')
 
@@ -41,11 +41,14 @@ export interface Announcer {
  * plain objects and would write into `Object.prototype`.
  * - A `*` in an announced name is an ordinary character. In EventEmitter2's `emit` it would reach every listener.
  * - Announcing a name without listeners costs next to nothing.
+ *
+ * It stores the listeners of names itself, and overrides each method that uses them. The base class keeps those of
+ * `onAny`, and throws its usual errors for invalid arguments.
  */
 export class Emitter extends Base {
   /** Inside a handler: the name of the event. */
   declare event: string
-  readonly #tree = new ListenerTree(this)
+  readonly #tree = new ListenerBranch()
   /** Cache of the listeners of one-segment names. Bounded: only this library's own names are looked up. */
   readonly #cached = new Map<string, readonly ListenerFn[]>()
   #reporter: Reporter | undefined
@@ -82,7 +85,7 @@ export class Emitter extends Base {
   /** Calls the listeners of `family:name`, with any characters in the name. */
   protected announceIn(family: string, name: string, ...values: readonly unknown[]): boolean {
     if (!this.isWanted(family, name)) return false
-    return this.#callAll(this.listeners([family, ...literalSegments(name)]), `${family}:${name}`, values)
+    return this.#callAll(this.#tree.find([family, ...name.split(':')], 'stored'), `${family}:${name}`, values)
   }
 
   /** Calls a handler, and reports its error. */
@@ -123,27 +126,63 @@ export class Emitter extends Base {
 
   /** Counts and defers calls itself: EventEmitter2 never removes a deferred `once`, and skips some deferred calls. */
   #add(
-    way: 'on' | 'prependListener',
+    way: 'push' | 'unshift',
     name: event | eventNS,
     times: number,
     listener: ListenerFn,
     options: boolean | OnOptions | undefined,
   ): this | Listener {
-    this.#cached.clear()
+    const hasValidOptions = options !== null && ['undefined', 'boolean', 'object'].includes(typeof options)
+    if (typeof listener !== 'function' || !hasValidOptions) return super.on(name, listener, options)
     // EventEmitter2 reads `false` as `async`
     const given = options === true ? { promisify: true } : options === false ? { async: true } : (options ?? {})
-    const isDeferred = given.async || given.nextTick || given.promisify
-    const isPlain = times === Infinity && !isDeferred
-    if (isPlain || typeof listener !== 'function') return super[way](safe(name), listener, options)
-    const call = isDeferred ? this.#deferred(listener, given) : listener
+    const call = given.async || given.nextTick || given.promisify ? this.#deferred(listener, given) : listener
     let left = times
     const counted = (...values: unknown[]): unknown => {
-      if (--left === 0) this.off(name, counted)
+      if (--left === 0) this.#remove(name, counted)
       return call.apply(this, values)
     }
-    // `off` finds a wrapper by this property
-    Object.assign(counted, { _origin: listener })
-    return super[way](safe(name), counted, isDeferred ? { objectify: given.objectify ?? false } : options)
+    // `off` finds a wrapper by its property `listener`, as in Node.js
+    const stored = times === Infinity && call === listener ? listener : Object.assign(counted, { listener })
+    const branch = this.#tree.grow(pathOf(name))
+    branch.listeners[way](stored)
+    this.#cached.clear()
+    this.#warnOfLeak(branch)
+    if (!given.objectify) return this
+    const off = (): Listener => {
+      this.#remove(name, stored)
+      return handle
+    }
+    const handle: Listener = { emitter: this, event: name, listener: stored, off }
+    return handle
+  }
+
+  /** Removes a listener from exactly this name or pattern. Returns whether it was there. */
+  #remove(name: event | eventNS, listener: ListenerFn): boolean {
+    this.#cached.clear()
+    return this.#tree.get(pathOf(name))?.remove(listener) ?? false
+  }
+
+  #warnOfLeak(branch: ListenerBranch): void {
+    const count = branch.listeners.length
+    const limit = this.getMaxListeners()
+    if (branch.hasWarned || !(limit > 0 && count > limit)) return
+    branch.hasWarned = true
+    const cause = `${branch.path.map(String).join(':')} has ${count} listeners, which may be a memory leak`
+    const warning = new Error(`${cause}: remove some, or raise the limit with setMaxListeners()`)
+    process.emitWarning(Object.assign(warning, { name: 'MaxListenersExceededWarning', emitter: this, count }))
+  }
+
+  /** Calls the listeners for the user's `emit`, and returns their results. Their errors go to the caller. */
+  #emit(name: event | eventNS, values: unknown[]): unknown[] {
+    const text = joined(name) as string
+    const call = (listener: ListenerFn, given: unknown[]): unknown => {
+      this.event = text
+      return listener.apply(this, given)
+    }
+    const results = [...this.listenersAny()].map((listener) => call(listener, [text, ...values]))
+    for (const listener of this.listeners(name)) results.push(call(listener, values))
+    return results
   }
 
   #deferred(listener: ListenerFn, options: OnOptions): (...values: unknown[]) => unknown {
@@ -159,16 +198,14 @@ export class Emitter extends Base {
     }
   }
 
-  // EventEmitter2 has no public hook that can change a name, so each method that adds a listener is overridden.
-
   /** Adds a listener. */
   override on(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this | Listener {
-    return this.#add('on', name, Infinity, listener, options)
+    return this.#add('push', name, Infinity, listener, options)
   }
 
   /** The same as `on`. */
   override addListener(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this | Listener {
-    return this.#add('on', name, Infinity, listener, options)
+    return this.#add('push', name, Infinity, listener, options)
   }
 
   /** Adds a listener before the others. */
@@ -177,12 +214,12 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    return this.#add('prependListener', name, Infinity, listener, options)
+    return this.#add('unshift', name, Infinity, listener, options)
   }
 
   /** Adds a listener for the next time only. */
   override once(name: event | eventNS, listener: ListenerFn, options?: true | OnOptions): this | Listener {
-    return this.#add('on', name, 1, listener, options)
+    return this.#add('push', name, 1, listener, options)
   }
 
   /** As `once`, before the other listeners. */
@@ -191,7 +228,7 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    return this.#add('prependListener', name, 1, listener, options)
+    return this.#add('unshift', name, 1, listener, options)
   }
 
   /** Adds a listener for a number of times. */
@@ -201,7 +238,7 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    return this.#add('on', name, times, listener, options)
+    return this.#add('push', name, times, listener, options)
   }
 
   /** As `many`, before the other listeners. */
@@ -211,7 +248,7 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    return this.#add('prependListener', name, times, listener, options)
+    return this.#add('unshift', name, times, listener, options)
   }
 
   /** Resolves with the arguments of the next event of that name. */
@@ -219,31 +256,48 @@ export class Emitter extends Base {
     name: event | eventNS,
     options?: number | WaitForFilter | WaitForOptions,
   ): ReturnType<EventEmitter2['waitFor']> {
-    this.#cached.clear()
-    return super.waitFor(safe(name), options as WaitForOptions)
+    // The inherited method bypasses `on`. So a plain emitter does the waiting, and gets the events from this one.
+    const relay = new Base({ removeListener: true })
+    const given = (typeof options === 'function' ? { filter: options } : options) as WaitForOptions | undefined
+    const bound = typeof given?.filter === 'function' ? { ...given, filter: given.filter.bind(this) } : given
+    const waiting = relay.waitFor('event', bound)
+    const forward = (...values: unknown[]): void => void relay.emit('event', ...values)
+    relay.on('removeListener', () => this.#remove(name, forward))
+    this.#add('push', name, Infinity, forward, undefined)
+    return waiting
   }
 
   /** Adds a listener for all events. It receives the name first. */
   override onAny(listener: EventAndListener): this {
-    this.#cached.clear()
     return super.onAny(listener)
   }
 
   /** As `onAny`, before the other listeners. */
   override prependAny(listener: EventAndListener): this {
-    this.#cached.clear()
     return super.prependAny(listener)
   }
 
-  /** Emits an event as EventEmitter2 does: a `*` in the name matches any segment. */
-  override emit(name: event | eventNS, ...values: unknown[]): boolean {
-    return super.emit(safe(name), ...values)
+  /** Removes a listener of `onAny`. */
+  override offAny(listener: ListenerFn): this {
+    return super.offAny(listener)
   }
 
-  /** Removes a listener. */
+  /** Emits an event as EventEmitter2 does: a `*` in the name matches any segment. An unheard `error` throws. */
+  override emit(name: event | eventNS, ...values: unknown[]): boolean {
+    return this.#emit(name, values).length > 0 || (joined(name) === 'error' && super.emit(name, ...values))
+  }
+
+  /** As `emit`; resolves with the results of the listeners. */
+  override emitAsync(name: event | eventNS, ...values: Parameters<ListenerFn>): ReturnType<EventEmitter2['emitAsync']> {
+    const results = this.#emit(name, values)
+    return results.length === 0 && joined(name) === 'error' ? super.emitAsync(name, ...values) : Promise.all(results)
+  }
+
+  /** Removes a listener from a name or pattern. If a pattern does not have it, the names that match lose it. */
   override off(name: event | eventNS, listener: ListenerFn): this {
-    this.#cached.clear()
-    this.#tree.remove(name, (path) => super.off(path, listener))
+    if (typeof listener !== 'function') return super.off(name, listener)
+    if (this.#remove(name, listener)) return this
+    for (const branch of this.#tree.matching(pathOf(name), 'given')) branch.remove(listener)
     return this
   }
 
@@ -252,28 +306,32 @@ export class Emitter extends Base {
     return this.off(name, listener)
   }
 
-  /** Removes a listener of `onAny`. */
-  override offAny(listener: ListenerFn): this {
-    this.#cached.clear()
-    return super.offAny(listener)
-  }
-
-  /** Removes all listeners, or those of one event. Handlers of `hear`, `know` and `believe` stay. */
+  /** Removes all listeners, or those of the names that match. Handlers of `hear`, `know` and `believe` stay. */
   override removeAllListeners(name?: event | eventNS): this {
     this.#cached.clear()
-    if (name === undefined) return super.removeAllListeners()
-    this.#tree.remove(name, (path) => super.removeAllListeners(path))
+    for (const branch of this.#tree.matching(pathOf(name === undefined ? '**' : name), 'given')) branch.clear()
     return this
   }
 
   /** The names and patterns with listeners. Each is a list of segments with `nsAsArray`, or if it has a symbol. */
   override eventNames(nsAsArray?: boolean): (event | eventNS)[] {
-    const isText = (path: event[]): boolean => !nsAsArray && path.every((segment) => typeof segment === 'string')
-    return this.#tree.names().map((path) => (isText(path) ? path.join(':') : path))
+    return this.#tree.paths().map((path) => (nsAsArray ? path : joined(path)))
   }
 
   /** The listeners of an event, including those with wildcards. */
   override listeners(name?: event | eventNS): ListenerFn[] {
-    return super.listeners(name === undefined ? undefined : safe(name))
+    return name === undefined ? super.listeners() : this.#tree.find(pathOf(name), 'both')
+  }
+
+  /** The number of listeners of an event, including those with wildcards. */
+  override listenerCount(name?: event | eventNS): number {
+    return this.listeners(name).length
+  }
+
+  /** Whether an event, or any event, has a listener. Those of `onAny` do not count. */
+  override hasListeners(
+    name?: Parameters<EventEmitter2['hasListeners']>[0],
+  ): ReturnType<EventEmitter2['hasListeners']> {
+    return this.listenerCount((name ?? '**') as string) > 0
   }
 }

@@ -1,7 +1,9 @@
+import { EventEmitter, on, once } from 'node:events'
 import eventemitter2 from 'eventemitter2'
 import fc from 'fast-check'
 import t from 'tap'
 import { Emitter } from '../../../lib/peer/events/emitter.js'
+import { compile } from '../../../lib/peer/events/topics.js'
 import { long } from '../../fixtures/long.js'
 
 /** Opens what only the peer may do. */
@@ -191,17 +193,13 @@ t.test('each way to add a listener takes a reserved name, and takes effect at on
   }
 })
 
-t.test('EventEmitter2 has no method that the emitter does not know, and reserves only _listeners', async (t) => {
+t.test('EventEmitter2 has no method that the emitter does not know', async (t) => {
   const inherited = Object.keys(Object.getPrototypeOf(Emitter.prototype) as object)
-  const addNoListener = 'delimiter emitAsync event getMaxListeners hasListeners listenTo listenerCount'
+  const useNoStore = 'delimiter event getMaxListeners listenTo listenersAny'
   t.strictSame(
     inherited.filter((name) => !name.startsWith('_') && !Object.hasOwn(Emitter.prototype, name)).sort(),
-    `${addNoListener} listenersAny setMaxListeners stopListeningTo`.split(' '),
+    `${useNoStore} setMaxListeners stopListeningTo`.split(' '),
   )
-  const emitter = new Speaker()
-  const listener = (): void => undefined
-  emitter.on('a', listener)
-  t.strictSame(Object.keys((Reflect.get(emitter, 'listenerTree') as { a: object }).a), ['_listeners'])
 })
 
 t.test('removing all listeners of a name leaves those of longer names working', async (t) => {
@@ -221,6 +219,7 @@ t.test('off removes one listener of a pattern, also if a matching name has the s
     for (const name of [pattern, pattern, 'say:b', 'say:b']) emitter.on(name, listener)
     t.ok(emitter.off(pattern, listener).sayIn('say', 'a'), pattern)
     t.notOk(emitter.off(pattern, listener).sayIn('say', 'a'), pattern)
+    t.equal(emitter.listenerCount('say:b'), 2, 'the name keeps its listeners')
   }
 })
 
@@ -242,66 +241,96 @@ t.test('a listener of a symbol can be removed', async (t) => {
   t.equal(calls, 1)
 })
 
-t.test('listeners that come and go rarely list the others, and leave no branches behind', async (t) => {
+t.test('off with a pattern that lacks the listener removes it from the matching names', async (t) => {
   const emitter = new Speaker()
   const listener = (): void => undefined
-  for (let i = 0; i < 1_000; i++) emitter.on(`say:stays-${i}`, listener)
-  const tree = Reflect.get(emitter, 'listenerTree') as { say: object }
-  let lists = 0
-  tree.say = new Proxy(tree.say, {
-    ownKeys(branch) {
-      lists++
-      return Reflect.ownKeys(branch)
-    },
-  })
-  for (let i = 0; i < 1_000; i++) {
-    emitter.once(`say:goes-${i}:*`, listener)
-    if (i % 2 === 0) emitter.removeAllListeners(`say:goes-${i}:*`)
-    emitter.sayIn('say', `goes-${i}:now`)
-  }
-  t.equal(Object.keys(tree.say).length, 1_000)
-  for (let i = 999; i >= 0; i--) emitter.off(`say:stays-${i}`, listener)
-  t.strictSame(tree, {})
-  t.equal(lists, 3, 'at the first removal, by this test, and at the last removal')
+  for (const name of ['peer:start', 'peer:stop', '**']) emitter.on(name, listener)
+  const handle = emitter.on('peer:*', listener, { objectify: true }) as { off(): void }
+  handle.off()
+  handle.off()
+  t.equal(emitter.eventNames().length, 3, 'a handle removes only its own listener')
+  t.strictSame(emitter.off('peer:*', listener).eventNames(), ['**'])
 })
 
-long('after any additions and removals, a name reaches the same listeners as in EventEmitter2', async (t) => {
-  const nameOf = (...segments: string[]) =>
-    fc.array(fc.constantFrom(...segments), { minLength: 1, maxLength: 3 }).map((each) => each.join(':'))
-  const step = fc.tuple(
-    fc.constantFrom('on', 'on', 'off', 'removeAllListeners'),
-    nameOf('a', 'a', 'a', 'tree', '', '*', '**'),
-    fc.boolean(),
-    nameOf('a', 'tree', ''),
-  )
+t.test('listeners that come and go leave no branches behind', async (t) => {
+  const emitter = new Speaker()
+  const listener = (): void => undefined
+  for (const name of 'abc') emitter.once(`say:${name}:*`, listener)
+  emitter.removeAllListeners('say:a:**').off('say:b:*', listener).sayIn('say', 'c:now')
+  t.notOk(emitter.wanted('say'))
+})
+
+t.test('waitFor filters, times out and can be cancelled, and leaves no listener', async (t) => {
+  const emitter = new Speaker()
+  const filtered = emitter.waitFor('say:*', function (this: Emitter) {
+    return this.event === 'say:b'
+  })
+  for (const name of 'ab') emitter.sayIn('say', name, name)
+  t.strictSame(await filtered, ['b'])
+  await t.rejects(emitter.waitFor('never', 1), { code: 'ETIMEDOUT' })
+  const cancelled = emitter.waitFor('never')
+  cancelled.cancel('')
+  await t.rejects(cancelled)
+  t.notOk(emitter.hasListeners())
+})
+
+t.test('listenTo and the helpers of node:events work', async (t) => {
+  const emitter = new Speaker()
+  const source = new EventEmitter()
+  emitter.listenTo(source as never, 'own')
+  const [next, all] = [once(emitter as never, 'own'), on(emitter as never, 'own')]
+  source.emit('own', 1)
+  t.strictSame([await next, (await all.next()).value], [[1], [1]])
+  await all.return?.()
+  t.strictSame(emitter.eventNames(), [])
+})
+
+t.test('an unheard error and invalid arguments throw, and too many listeners cause one warning', async (t) => {
+  const emitter = new Speaker()
+  t.throws(() => emitter.emit('error', new Error('own')), /own/)
+  await t.rejects(emitter.emitAsync('error', new Error('own')), /own/)
+  t.throws(() => emitter.on('a', 1 as never))
+  t.throws(() => emitter.on('a', () => undefined, 1 as never))
+  t.throws(() => emitter.off('a', 1 as never))
+  const warnings = t.capture(process, 'emitWarning')
+  emitter.setMaxListeners(2)
+  for (let i = 0; i < 5; i++) emitter.on('a', () => undefined)
+  t.match(warnings(), { length: 1, 0: { args: [{ name: 'MaxListenersExceededWarning', count: 3 }] } })
+})
+
+const nameOf = (...segments: string[]) =>
+  fc.array(fc.constantFrom(...segments), { minLength: 1, maxLength: 3 }).map((each) => each.join(':'))
+
+long('a name reaches the same listeners as in EventEmitter2, in the same order', async (t) => {
+  // EventEmitter2 misreads other uses of `**`: there, `a:*:**` matches `a`
+  const patterns = fc.oneof(nameOf('a', 'b', '', '*'), fc.constantFrom('**', 'a:**', 'a:b:**'))
+  const step = fc.tuple(fc.constantFrom('on', 'prependListener', 'once'), patterns, nameOf('a', 'b', ''))
   const property = fc.property(fc.array(step, { size: 'medium' }), (steps) => {
-    const ours = new Speaker()
-    const theirs = new eventemitter2.EventEmitter2({ wildcard: true, delimiter: ':' })
-    for (const emitter of [ours, theirs]) emitter.setMaxListeners(0)
-    const heard: number[] = []
-    const [first, second] = [() => heard.push(1), () => heard.push(2)]
-    const take = (): string => heard.splice(0).join()
-    return steps.every(([method, pattern, isFirst, name]) => {
-      const own = pattern.split(':').reduce((branch, key) => branch?.[key], Reflect.get(theirs, 'listenerTree'))
-      const ownCount = (): number => [own?.['_listeners'] ?? []].flat().length
-      const before = ownCount()
-      ours[method](pattern, isFirst ? first : second)
-      // as a list, because its `removeAllListeners` misreads a string that begins with `**:`
-      theirs[method](pattern.split(':'), isFirst ? first : second)
-      // the intended difference: a removal never misses the pattern's own listener
-      if (method !== 'on' && before > 0 && ownCount() === before) {
-        const plain = new eventemitter2.EventEmitter2({ wildcard: true })
-        Object.assign(plain, { listenerTree: { own } })[method]('own', isFirst ? first : second)
-      }
-      // Each removal sweeps one level of empty branches. Leftovers would change the order of a wildcard's matches.
-      for (let level = 0; level < 3; level++) (theirs.on('other', first) as typeof theirs).off('other', first)
-      theirs.emit(`a:${name}`)
-      const expected = take()
-      ours.sayIn('a', name)
-      return take() === expected
-    })
+    const [ours, theirs] = [new Speaker(), new eventemitter2.EventEmitter2({ wildcard: true, delimiter: ':' })].map(
+      (emitter) => {
+        const heard: string[] = []
+        emitter.setMaxListeners(0)
+        for (const [at, [method, pattern, name]] of steps.entries()) {
+          emitter[method](pattern, () => heard.push(`${at} ${String(Reflect.get(emitter, 'event'))}`))
+          heard.push(String(emitter.emit(name)))
+        }
+        return heard.join()
+      },
+    )
+    return ours === theirs
   })
   t.doesNotThrow(() => fc.assert(property, { seed: 1, numRuns: 300 }))
+})
+
+long('on, emit and removeAllListeners read a pattern as hear does', async (t) => {
+  const property = fc.property(nameOf('a', 'b', '*', '**'), nameOf('a', 'b', ''), (pattern, name) => {
+    const expected = Number(compile(pattern)?.(name) ?? pattern === name)
+    const listening = (to: string) => new Speaker().on(to, () => undefined) as Speaker
+    const removed = 1 - listening(name).removeAllListeners(pattern).listenerCount(name)
+    const counts = [listening(pattern).listenerCount(name), Number(listening(name).emit(pattern)), removed]
+    return counts.every((count) => count === expected)
+  })
+  t.doesNotThrow(() => fc.assert(property, { seed: 1, numRuns: 2_000 }))
 })
 
 for (const options of [true, { async: true }, { nextTick: true }, { nextTick: true, promisify: true }] as const) {

@@ -1,0 +1,139 @@
+import type { event, eventNS, ListenerFn } from 'eventemitter2'
+
+/** The segments of a name or pattern. */
+export type Path = readonly event[]
+
+/** Where `*` and `**` are wildcards: in the names of the listeners, in the given name, or in both. */
+type Wildcards = 'stored' | 'given' | 'both'
+
+/**
+ * The listeners of one name, and the branches of all longer names. An emitter holds the root.
+ *
+ * EventEmitter2's own store visits every listener at each removal, so a listener for each request takes quadratic time.
+ * `Topics` cannot serve here: it has no symbols, and cannot find the names that a pattern matches.
+ */
+export class ListenerBranch {
+  readonly listeners: ListenerFn[] = []
+  /** Whether the emitter has warned of too many listeners of this name. */
+  hasWarned = false
+  readonly #parent: ListenerBranch | undefined
+  readonly #segment: event
+  #children: Map<event, ListenerBranch> | undefined
+
+  constructor(parent?: ListenerBranch, segment: event = '') {
+    this.#parent = parent
+    this.#segment = segment
+  }
+
+  get path(): event[] {
+    return this.#parent ? [...this.#parent.path, this.#segment] : []
+  }
+
+  /** The names with listeners. As in EventEmitter2, the newest branch comes first. */
+  paths(): event[][] {
+    const longer = [...(this.#children?.values() ?? [])].reverse().flatMap((child) => child.paths())
+    return this.listeners.length > 0 ? [...longer, this.path] : longer
+  }
+
+  /** The branch of exactly this name or pattern. */
+  get(path: Path): ListenerBranch | undefined {
+    return path.reduce<ListenerBranch | undefined>((branch, segment) => branch && branch.#children?.get(segment), this)
+  }
+
+  /** As {@link get}, but creates the branch if it is missing. */
+  grow(path: Path): ListenerBranch {
+    return path.reduce<ListenerBranch>((parent, segment) => {
+      const child = parent.#children?.get(segment) ?? new ListenerBranch(parent, segment)
+      parent.#children = (parent.#children ?? new Map<event, ListenerBranch>()).set(segment, child)
+      return child
+    }, this)
+  }
+
+  /** Removes a listener once, also a wrapped one. Returns whether the branch had it. */
+  remove(listener: ListenerFn): boolean {
+    const at = this.listeners.findIndex((each) => each === listener || Reflect.get(each, 'listener') === listener)
+    if (at < 0) return false
+    this.listeners.splice(at, 1)
+    this.#prune()
+    return true
+  }
+
+  clear(): void {
+    this.listeners.length = 0
+    this.#prune()
+  }
+
+  /** Whether `family:name`, or any name in the family, may have a listener. May be true without one. */
+  mayMatch(family: string, name: string | undefined): boolean {
+    if (this.#hasWildcard()) return true
+    let branch = this.#children?.get(family)
+    if (name === undefined) return branch !== undefined
+    // no `split`: this runs for each key, and most end at their first segment
+    for (let from = 0; branch;) {
+      if (from > name.length || branch.#hasWildcard()) return true
+      const colon = name.indexOf(':', from)
+      const to = colon < 0 ? name.length : colon
+      branch = branch.#children?.get(name.slice(from, to))
+      from = to + 1
+    }
+    return false
+  }
+
+  /** The matching branches with listeners. The order is EventEmitter2's: literal segments, then `*`, then `**`. */
+  matching(path: Path, wildcards: Wildcards): Set<ListenerBranch> {
+    const found = new Set<ListenerBranch>()
+    this.#collect(path, 0, wildcards, found)
+    return found
+  }
+
+  /** The listeners of the matching branches, in a list that later changes do not affect. */
+  find(path: Path, wildcards: Wildcards): ListenerFn[] {
+    const found: ListenerFn[] = []
+    for (const { listeners } of this.matching(path, wildcards)) for (const listener of listeners) found.push(listener)
+    return found
+  }
+
+  #collect(path: Path, at: number, wildcards: Wildcards, found: Set<ListenerBranch>): void {
+    const segment = path[at]
+    const children = this.#children
+    if (segment === undefined) {
+      if (this.listeners.length > 0) found.add(this)
+    } else if (wildcards !== 'stored' && (segment === '*' || segment === '**')) {
+      if (segment === '**') this.#collect(path, at + 1, wildcards, found)
+      const next = segment === '**' ? at : at + 1
+      for (const child of [...(children?.values() ?? [])].reverse()) child.#collect(path, next, wildcards, found)
+    } else {
+      const literal = children?.get(segment)
+      if (literal) literal.#collect(path, at + 1, wildcards, found)
+      const one = wildcards !== 'given' && children?.get('*')
+      if (one) one.#collect(path, at + 1, wildcards, found)
+    }
+    const any = wildcards !== 'given' && children?.get('**')
+    if (any) for (let next = path.length; next >= at; next--) any.#collect(path, next, wildcards, found)
+  }
+
+  #hasWildcard(): boolean {
+    return this.#children !== undefined && (this.#children.has('*') || this.#children.has('**'))
+  }
+
+  /** Drops the branches that lead to no listener, so that names used once keep no memory. */
+  #prune(): void {
+    const parent = this.#parent
+    if (!parent || this.listeners.length > 0 || this.#children) return
+    parent.#children?.delete(this.#segment)
+    if (parent.#children?.size === 0) parent.#children = undefined
+    parent.#prune()
+  }
+}
+
+export function pathOf(name: event | eventNS): Path {
+  if (typeof name === 'symbol') return [name]
+  if (typeof name === 'string') return name.split(':')
+  // JavaScript programs also put numbers into the list
+  return name.map((segment: event | number) => (typeof segment === 'symbol' ? segment : String(segment)))
+}
+
+/** Joins a list of segments, unless it has a symbol. */
+export function joined(name: event | eventNS): event | eventNS {
+  return Array.isArray(name) && !name.some((segment) => typeof segment === 'symbol') ? name.join(':') : name
+}
