@@ -116,7 +116,7 @@ export function checkOptions(given: TelepathineOptions = {}): Settings {
   checkInteger('option maxValueBytes', maxValueBytes, 16, valueMax)
   checkText('option cluster', cluster, 255)
   const transport = withMethods('transport', options.transport, ['open', 'sendDatagram', 'sendFrame', 'close'])
-  const findsAddress = options.address === 'auto'
+  const findsAddress = options.address === 'auto' && !isHostNamedAuto(options)
   const security = checkSecurity(options, cluster, findsAddress ? undefined : address)
   if (security !== undefined && transport !== undefined && transport.renew === undefined) {
     throw new TelepathineError('ERR_OPTION', 'options network and tls are for sockets, not for the transport given')
@@ -300,6 +300,13 @@ export function warnOfDefect(certificates: Certificates, peer: string): void {
   if (defect !== undefined) return warn(defect)
   void trialHandshake(certificates.context).then(
     (reason) => reason && warn(`cert must pass a handshake, got ${reason}`),
+  )
+}
+
+/** Without `network` and `tls`, a peer may not search for its address. So `auto` can only be its machine's name. */
+function isHostNamedAuto({ network, tls }: TelepathineOptions): boolean {
+  return (
+    network === undefined && tls === undefined && /^auto(\.|$)/i.test(process.getBuiltinModule('node:os').hostname())
   )
 }
 

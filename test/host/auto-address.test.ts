@@ -1,3 +1,4 @@
+import os from 'node:os'
 import t from 'tap'
 import { findOwnAddress } from '../../lib/host/auto-address.js'
 import { SeedAddresses } from '../../lib/host/seed-addresses.js'
@@ -110,6 +111,11 @@ const network = 'the key of this test'
 
 t.test('auto needs a closed cluster', async (t) => {
   t.throws(() => new Telepathine(0, [], { address: 'auto' }), { code: 'ERR_OPTION', message: /needs network or tls/ })
+})
+
+t.test('an open peer on a machine named auto takes that name as its address', async (t) => {
+  t.capture(os, 'hostname', () => 'auto')
+  t.equal(new Telepathine(9000, [], { address: 'auto' }).name, 'auto:9000')
 })
 
 t.test('a peer joins under the address that it has found, with a key or a certificate', async (t) => {
