@@ -81,6 +81,16 @@ t.test('a plugin can start the peer, and routes can follow', async (t) => {
   await app.close()
 })
 
+t.test('a request during the set-up neither bypasses a later hook nor prevents it', async (t) => {
+  const app = fastify().get('/', () => 'private')
+  const peer = await start(t, app.server)
+  await warningsOf(async () => t.equal((await ask(peer)).statusCode, 503))
+  app.addHook('onRequest', async (_, reply) => reply.code(401).send())
+  await app.ready()
+  t.equal((await ask(peer)).statusCode, 401)
+  await app.close()
+})
+
 t.test('Fastify can close right after the start of the peer', async (t) => {
   const app = fastify()
   await app.ready()
