@@ -6,7 +6,7 @@ import { LimitCheck } from './limits.js'
 import type { CheckParts } from './parts.js'
 import { PathCheck } from './paths.js'
 import { RefusalCheck } from './refusals.js'
-import { ProblemReports } from './reports.js'
+import { advertKey, advertName, decodeProblems, encodeProblems } from './reports.js'
 import { SeedCheck } from './seeds.js'
 
 /** What a {@link Diagnosis} uses of its peer. */
@@ -26,7 +26,10 @@ const backlogMs = 2_000
 /** Looks for problems while a peer runs, and exchanges them with the other peers. */
 export class Diagnosis {
   readonly #parts: DiagnosisParts
-  readonly #reports: ProblemReports
+  /** The problems of other peers. Only peers with problems have an entry. */
+  readonly #reported = new Map<string, readonly Problem[]>()
+  #publishedRevision = 0
+  #isAdvertised = false
   /** Set while the peer runs. */
   #checks: { seeds: SeedCheck; paths: PathCheck; refusals: RefusalCheck; limits: LimitCheck } | undefined
   #cancel: (() => void) | undefined
@@ -36,14 +39,13 @@ export class Diagnosis {
 
   constructor(parts: DiagnosisParts) {
     this.#parts = parts
-    this.#reports = new ProblemReports(parts.problems, (name, value) => parts.advertise(name, value))
   }
 
   /** The problems of this peer, or those that another live peer has reported. */
   of(peer: string): readonly Problem[] {
     const { gossip, problems } = this.#parts
     if (peer === gossip.name) return problems.standing
-    const reported = this.#reports.byPeer.get(peer)
+    const reported = this.#reported.get(peer)
     const state = reported && gossip.peer(peer)?.state
     return reported && (state === 'alive' || state === 'suspect') ? reported : []
   }
@@ -75,13 +77,13 @@ export class Diagnosis {
     problems.isWatching = false
     problems.clear()
     // the own log outlasts a stop
-    this.#reports.publish()
-    this.#reports.byPeer.clear()
+    this.#publish()
+    this.#reported.clear()
   }
 
   notices(batch: readonly Notice[]): void {
     for (const notice of batch) {
-      this.#reports.take(notice)
+      this.#takeReport(notice)
       if (notice.kind === 'peer:start') this.#checks?.seeds.met(notice.peer)
       else if (notice.kind === 'peer:stop') this.#checks?.seeds.lost(notice.peer, notice.reason)
       else if (notice.kind === 'founded') this.#checks?.seeds.founded(notice.unanswered)
@@ -98,6 +100,29 @@ export class Diagnosis {
   /** A message or connection was refused, at either end. */
   rejected(address: string, reason: string): void {
     this.#checks?.refusals.add(address, reason)
+  }
+
+  /** Publishes the problems of this peer if they have changed. */
+  #publish(): void {
+    const parts = this.#parts
+    const { revision } = parts.problems
+    if (revision === this.#publishedRevision) return
+    const value = encodeProblems(parts.problems.standing)
+    try {
+      if ((value !== undefined || this.#isAdvertised) && !parts.advertise(advertName, value)) return
+      this.#isAdvertised = value !== undefined
+    } catch {
+      // a small maxValueBytes has no room for the list, and an outdated list must not stay
+      this.#isAdvertised &&= !parts.advertise(advertName, undefined)
+    }
+    this.#publishedRevision = revision
+  }
+
+  #takeReport(notice: Notice): void {
+    if (notice.kind === 'set' && notice.key === advertKey) this.#reported.set(notice.peer, decodeProblems(notice.value))
+    else if (notice.kind === 'peer:forgotten' || (notice.kind === 'delete' && notice.key === advertKey)) {
+      this.#reported.delete(notice.peer)
+    }
   }
 
   #arm(): void {
@@ -124,7 +149,7 @@ export class Diagnosis {
       checks?.limits.check(now)
       problems.expire()
     }
-    this.#reports.publish()
+    this.#publish()
   }
 
   /** Time since this process was last seen running. */
@@ -150,7 +175,7 @@ export class Diagnosis {
   /** The live peers that cannot reach this one. */
   #complainants(): string[] {
     const { name } = this.#parts.gossip
-    return [...this.#reports.byPeer.keys()].filter((peer) =>
+    return [...this.#reported.keys()].filter((peer) =>
       this.of(peer).some(({ kind, subject }) => kind === 'address' && subject === name),
     )
   }
