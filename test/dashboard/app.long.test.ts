@@ -250,6 +250,35 @@ t.test('the state view shows maps, presence lists and counters, and sets keys of
   t.strictSame(found, [])
 })
 
+t.test('the state view counts the matches when keys without a row change', async (t) => {
+  const a = await served(t)
+  for (let i = 0; i < 600; i++) a.set(`key:${i}`, 0)
+  const { page } = await open(t, a)
+  await page.getByRole('link', { name: 'State' }).click()
+  await shows(page, 'main', /\d+ of 600/)
+  for (let i = 550; i <= 600; i++) a.set(`key:${i}`, 1)
+  await shows(page, 'main', '551 of 601')
+})
+
+t.test('a view shows a change that arrives right after it opens', async (t) => {
+  const a = await served(t)
+  const { page } = await open(t, a)
+  await shows(page, '.health', /./)
+  // Preact runs `useEffect` in a timer after the paint, so this prolongs the gap before it
+  await page.evaluate(`setTimeout = () => 0; location.hash = 'work'`)
+  await shows(page, 'h2', 'Work')
+  new Dispatcher(a).serve('sum', (n: number) => n + 1)
+  await shows(page, '.work .row', 'sum')
+})
+
+t.test('the axes of an idle peer have no labels for fractions', async (t) => {
+  const { page } = await open(t, await served(t))
+  await page.evaluate(`labels = []; CanvasRenderingContext2D.prototype.fillText = (text) => labels.push(text); 0`)
+  await page.waitForFunction(() => (Reflect.get(globalThis, 'labels') as string[]).includes('1\u202fms'))
+  const labels = await page.evaluate<string[]>('labels')
+  t.strictSame([...new Set(labels.filter((label) => !label.includes(':')))].sort(), ['0', '1\u202fB', '1\u202fms'])
+})
+
 t.test('the work view and the metrics show entities by type and peer', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])

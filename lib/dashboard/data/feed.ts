@@ -1,5 +1,5 @@
 import { Mirror } from '../../http/live/mirror.js'
-import { LiveClose, liveProtocol, liveVersion } from '../../http/live/protocol.js'
+import { foundMax, LiveClose, liveProtocol, liveVersion } from '../../http/live/protocol.js'
 import type {
   Happening,
   KeyRow,
@@ -49,6 +49,8 @@ export class Feed {
   wasWrong = false
   /** Why the first connection failed, for users. Undefined until that is known. */
   problem: string | undefined
+  /** Whether each match has a row. Otherwise only the peer can count them. */
+  #hasAllKeys = false
   #id = 0
   #want: LiveWant = { stream: {}, keys: null }
   #socket: WebSocket | undefined
@@ -166,17 +168,18 @@ export class Feed {
     if (keys.found) {
       this.keys.clear()
       this.found = keys.found.count
+      this.#hasAllKeys = keys.found.count <= foundMax
     }
     for (const row of keys.set ?? []) {
       const id = keyId(row)
-      if (!this.keys.delete(id) && !keys.found && this.found !== undefined) this.found++
+      this.keys.delete(id)
       this.keys.set(id, row)
     }
-    for (const gone of keys.gone ?? []) {
-      if (this.keys.delete(keyId(gone)) && this.found !== undefined) this.found--
-    }
+    for (const gone of keys.gone ?? []) this.keys.delete(keyId(gone))
+    if (this.found !== undefined) this.found = this.#hasAllKeys ? this.keys.size : (keys.count ?? this.found)
     for (const id of this.keys.keys()) {
       if (this.keys.size <= keysMax) break
+      this.#hasAllKeys = false
       this.keys.delete(id)
     }
     this.#notify('keys')

@@ -1,5 +1,5 @@
 import { createContext } from 'preact'
-import { useContext, useEffect, useReducer, useState } from 'preact/hooks'
+import { useContext, useEffect, useLayoutEffect, useReducer, useState } from 'preact/hooks'
 import type { Feed, Topic } from './feed.js'
 import { request } from './request.js'
 
@@ -25,7 +25,8 @@ export function useShared(): Shared {
 export function useFeed(...topics: readonly Topic[]): Feed {
   const { feed } = useShared()
   const [, draw] = useReducer<number, undefined>((n) => n + 1, 0)
-  useEffect(() => {
+  // `useEffect` would subscribe after the paint, and the view would miss a change in between
+  useLayoutEffect(() => {
     const offs = topics.map((topic) => feed.listen(topic, () => draw(undefined)))
     return () => {
       for (const off of offs) off()
@@ -79,7 +80,7 @@ export function useNow(): number {
 /** The fragment of the page's address, without `#`. */
 export function useHash(): string {
   const [hash, setHash] = useState(location.hash.slice(1))
-  useEffect(() => {
+  useLayoutEffect(() => {
     const changed = (): void => setHash(location.hash.slice(1))
     addEventListener('hashchange', changed)
     return () => removeEventListener('hashchange', changed)

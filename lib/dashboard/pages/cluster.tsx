@@ -66,7 +66,7 @@ function Figures() {
       <Figure name="Updates" value={rate(sample('arrivals') ?? 0)} note="per second" />
       <Figure name="Update lag" value={lag === null ? '–' : lagged(lag)} note="p99" />
       <Figure name="Sent" value={bytes(sent)} note="per second" />
-      <Figure name="Calls" value={rate(calls)} note={errors > 0 ? `${rate(errors)} failed` : 'per second'} />
+      <Figure name="Calls" value={rate(calls)} note={errors > 0 ? `/s, ${rate(errors)} failed` : 'per second'} />
     </dl>
   )
 }

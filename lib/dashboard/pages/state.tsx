@@ -67,7 +67,7 @@ export function StateView({
     ],
     [now],
   )
-  const rows = sorted(feed.keys.values(), columns, sorting, keyId)
+  const rows = sorted(feed.keys.values(), columns, sorting, (each) => sortable(keyId(each)))
   const row = chosen === undefined ? undefined : feed.keys.get(chosen)
   const peers = [...feed.mirror.peers.keys()].sort(byName)
   const shared = [...feed.mirror.shared.values()]
@@ -128,7 +128,7 @@ export function StateView({
 }
 
 function shownOf(shown: number, found: number): string {
-  return found > shown ? `${count(shown)} of ${count(found)}` : count(found)
+  return found > shown ? `${count(shown)} of ${count(found)}` : count(shown)
 }
 
 /** The selected key with its whole value. */

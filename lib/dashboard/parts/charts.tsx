@@ -29,6 +29,10 @@ const throughput: readonly Line[] = [
   { field: 3, title: 'failed', colour: '--line-2' },
 ]
 
+/** Distances between the lines of a grid. Fractions would give several lines the same rounded label. */
+const valueSteps = Array.from({ length: 13 }, (_, power) => [1, 2, 5].map((digit) => digit * 10 ** power)).flat()
+const secondSteps = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600, 21_600, 86_400]
+
 /** The bytes that this peer sends, by traffic class. */
 export function Traffic() {
   const { history } = useFeed('history', 'status').mirror
@@ -134,8 +138,22 @@ function optionsFor(
     cursor: { y: false, drag: { x: false, y: false }, points: { size: 6 } },
     scales: { y: { range: (_, __, max) => [0, Math.max(max * 1.1, 1)] } },
     axes: [
-      { ...axis, grid: { show: false }, size: 24, space: 60, values: (_, times) => times.map((at) => clock(at * 1e3)) },
-      { ...axis, grid, size: 58, space: 26, values: (_, values) => values.map(format) },
+      {
+        ...axis,
+        grid: { show: false },
+        size: 24,
+        space: 60,
+        incrs: secondSteps,
+        values: (_, times) => times.map((at) => clock(at * 1e3)),
+      },
+      {
+        ...axis,
+        grid,
+        size: 58,
+        space: 26,
+        incrs: valueSteps,
+        values: (_, values) => values.map((value) => (value === 0 ? '0' : format(value))),
+      },
     ],
     series: [
       {},
@@ -143,11 +161,17 @@ function optionsFor(
         stroke: colour(name),
         width: 1.5,
         spanGaps: false,
-        points: { show: false },
+        points: { show: false, filter: loneSamples, size: 4, fill: colour(name) },
       })),
     ],
     hooks: { setCursor: [({ cursor: { idx } }) => point(idx ?? null)] },
   }
+}
+
+/** The indices of the samples between two gaps. A line does not show them, so they get a dot. */
+function loneSamples({ data }: UPlot, series: number): number[] {
+  const has = (at: number): boolean => typeof data[series]?.[at] === 'number'
+  return [...data[0].keys()].filter((at) => has(at) && !has(at - 1) && !has(at + 1))
 }
 
 function sizeOf(place: HTMLElement): { width: number; height: number } {

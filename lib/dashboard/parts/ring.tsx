@@ -100,7 +100,7 @@ export function Ring() {
         alive
       </text>
       <text class={`caption ${by('dead') > 0 ? 'bad' : 'warn'}`} x={size / 2} y={size / 2 + 46}>
-        {bad.map((state) => `${by(state)} ${state}`).join(' · ')}
+        {bad.map((state) => `${by(state)} ${state === 'left' ? 'stopped' : state}`).join(' · ')}
       </text>
     </svg>
   )

@@ -71,7 +71,7 @@ export class History {
       count('alive'),
       count('suspect'),
       count('dead'),
-      Math.round(this.#arrivals / seconds),
+      Math.round((10 * this.#arrivals) / seconds) / 10,
       quantile(delays, 0.5),
       quantile(delays, 0.99),
     ]

@@ -4,7 +4,7 @@ import type { Held } from '../../peer/state.js'
 import { First } from './first.js'
 import { compareOwners, costOf, KeyOwners } from './key-owners.js'
 import { preview } from './preview.js'
-import type { KeyRow, KeysPatch, KeyWant } from './protocol.js'
+import { foundMax, type KeyRow, type KeysPatch, type KeyWant } from './protocol.js'
 
 /** Keys compared in one turn of the event loop. */
 const budget = 5_000
@@ -14,12 +14,12 @@ const ownerCost = 8
 const rowCost = 100
 /** Turns that compare keys in one tick. A longer search continues in the next. */
 const turnsPerTick = 4
-/** Rows in the result of a search. */
-const foundMax = 500
 /** Changes sent in one tick. */
 const changesMax = 200
 /** Changes that can wait. Beyond, the search starts again. */
 const pendingMax = 2_000
+/** Ticks from a change until the matches are counted again. */
+const recountTicks = 10
 /** Longest preview of a value. */
 const textLengthMax = 300
 /** Larger values are not decoded for a preview. */
@@ -47,6 +47,11 @@ export class KeySearch {
   #pendingCount = 0
   /** After so many more keys have gone, the search is repeated to fill their rows; Infinity: it has left out none. */
   #goneUntilRefill = Infinity
+  /** The count of the search, plus the keys that were set since. */
+  #matchesMax = 0
+  #recount: Generator<void, number, undefined> | undefined
+  /** Whether keys have changed since the last count began. */
+  #isCountStale = false
 
   constructor(port: PeerPort, want: KeyWant) {
     this.#owners = new KeyOwners(port)
@@ -82,6 +87,8 @@ export class KeySearch {
   restart(): void {
     this.#pending.clear()
     this.#pendingCount = 0
+    this.#recount = undefined
+    this.#isCountStale = false
     this.#search = this.#run()
   }
 
@@ -97,13 +104,32 @@ export class KeySearch {
       if (done !== true) continue
       this.#search = undefined
       this.#goneUntilRefill = value.count > foundMax ? foundMax / 2 : Infinity
+      this.#matchesMax = value.count
       const { set } = yield* this.#read(value.first)
       return { found: { want: this.#want, count: value.count }, set }
     }
-    if (this.#pendingCount === 0) return undefined
+    const counted = yield* this.#continueCount()
+    if (this.#pendingCount === 0) return counted
     const { set, gone } = yield* this.#read([...this.#takeChanges()])
+    this.#isCountStale = (this.#matchesMax += set.length) > foundMax
     if ((this.#goneUntilRefill -= gone.length) <= 0) this.restart()
-    return { ...(set.length > 0 && { set }), ...(gone.length > 0 && { gone }) }
+    return { ...counted, ...(set.length > 0 && { set }), ...(gone.length > 0 && { gone }) }
+  }
+
+  /** A client without all rows cannot count the matches itself: a row that is new to it may be an old key. */
+  *#continueCount(): Generator<undefined, KeysPatch | undefined> {
+    if (this.#isCountStale) this.#recount ??= this.#countLater()
+    const step = this.#recount?.next()
+    if (step !== undefined) yield
+    if (step?.done !== true) return undefined
+    this.#recount = undefined
+    return { count: step.value }
+  }
+
+  *#countLater(): Generator<void, number, undefined> {
+    for (let tick = 0; tick < recountTicks; tick++) yield
+    this.#isCountStale = false
+    return (yield* this.#run()).count
   }
 
   *#read(keys: readonly OwnedKey[]): Generator<undefined, { set: KeyRow[]; gone: OwnedKey[] }> {

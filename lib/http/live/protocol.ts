@@ -361,6 +361,9 @@ export interface KeyRow {
   readonly expiresAt: number | null
 }
 
+/** Rows in the result of a search. */
+export const foundMax = 500
+
 /** The result of a search, or changes of it. */
 export interface KeysPatch {
   /** Begins a new result, which replaces the previous one. The peer repeats a search after too many changes. */
@@ -369,6 +372,8 @@ export interface KeysPatch {
     /** The number of matching keys. There can be fewer rows. */
     readonly count: number
   }
+  /** The number of matching keys, counted again after changes. Sent only if there may be more of them than rows. */
+  readonly count?: number
   readonly set?: readonly KeyRow[]
   readonly gone?: readonly { readonly peer: string; readonly key: string }[]
 }

@@ -71,6 +71,16 @@ t.test('a search returns 200 changes per tick, and starts again after too many',
   t.match(resultOf(search.flush()), { found: { count: 3_000 } })
 })
 
+t.test('a search with more matches than rows counts them again after changes, once', async (t) => {
+  const { port, held } = fakePort({ 'a:1': Object.fromEntries(Array.from({ length: 600 }, (_, i) => [`key:${i}`, i])) })
+  const search = new KeySearch(port, {})
+  const counts = (): number[] => Array.from({ length: 50 }).flatMap(() => resultOf(search.flush())?.count ?? [])
+  t.strictSame(counts(), [])
+  held.get('a:1')?.delete('key:599')
+  for (const key of ['key:598', 'key:599']) search.changed('a:1', key)
+  t.strictSame(counts(), [599])
+})
+
 /** Runs one tick of a search. Returns its result, and the most of the captured calls in one turn. */
 function tickOf(search: KeySearch, takeCalls: () => readonly unknown[]) {
   let most = 0
