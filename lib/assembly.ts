@@ -176,7 +176,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   async open(signal: AbortSignal): Promise<void> {
     const { http, bind } = this.settings
     this.refusals.start()
-    // Visitors of a server come from everywhere, and through a proxy they look local.
+    // Clients of a shared server never count as local: behind a proxy, remote clients arrive from loopback.
     const isLocal = this.#server === undefined && isLoopback(bind)
     if (http) this.#http = await serveHTTP(this.peerPort, { ...http, isLocal })
     this.#server?.take(http?.path, this.#http)
@@ -195,7 +195,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     this.reporter.started()
     this.agenda.start()
     this.peerPort.started()
-    // a simulated peer must not depend on what else its process does
+    // A simulated peer ignores process-wide warnings, which would keep a seed from repeating its run.
     if (this.peerPort.isReal) this.#stopHearing = hearProcess(this.peerPort.problems)
     warnIfOpen(this.settings, this.reporter)
   }
@@ -263,7 +263,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
 
   #addDiagnosis(transport: Transport): void {
     const { gossip, clock, peerPort, settings } = this
-    // in virtual time it runs only for a logger or HTTP, so that other runs keep their course
+    // In virtual time the diagnosis runs only for a logger or HTTP, so that it does not change other simulations.
     if (!peerPort.isReal && !settings.http && !settings.logger) return
     const diagnosis = new Diagnosis({
       gossip,

@@ -160,8 +160,8 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   }
 
   /**
-   * Whether this peer holds what its cluster held when it came, or has founded one. False while it joins, after
-   * {@link Telepathine.joined} has given up with a part, and while it has no cluster and its seeds reject it.
+   * Whether this peer holds what its cluster held when it came, or has founded a cluster. False while it joins, after
+   * {@link Telepathine.joined} has resolved with a partial copy, and while it has no cluster and its seeds reject it.
    */
   get isComplete(): boolean {
     const { lifecycle, gossip, refusals } = this.#parts
@@ -170,7 +170,8 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
 
   /**
    * Whether this peer has found no cluster to copy, and has founded one. It first waits up to 1.5 seconds for former
-   * members, unless it has port 0 and no seeds, and 5 seconds for seeds that do not answer. It keeps dialling those.
+   * members, unless it has port 0 and no seeds, and 5 seconds for seeds that do not answer. It keeps dialling those
+   * seeds.
    */
   get isFounder(): boolean {
     return this.isComplete && this.#parts.gossip.isFounder
@@ -183,7 +184,8 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
    * With `grace`, it first stops all that was built on it; see {@link StopOptions}. Without it, only entities and the
    * unconfirmed messages of Socket.IO servers, servents and mappers go out first. The peer runs until then.
    *
-   * A further call joins the stop. Without `drainMS` it ends the drain, and with a shorter `grace` it shortens that.
+   * A further call joins the stop. Without `drainMS` it ends the drain, and with a shorter `grace` it shortens the
+   * grace.
    *
    * Own keys stay readable, and no other peer is known. `set`, `delete` and `say` throw `ERR_STOPPED` until the next
    * `start`. Handlers, own keys, seeds and repeated timers are kept for that.
@@ -524,9 +526,10 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   }
 
   /**
-   * Replaces the keys of a running peer with the option `network`, or the certificates of one with `tls`. Connections
-   * that used a removed key or authority are closed in good order and opened again. Nothing is lost.
-   * A certificate of another authority begins a new incarnation. One that peers will refuse causes a process warning.
+   * Replaces the keys of a running peer with the option `network`, or the certificates of a peer with `tls`.
+   * Connections that used a removed key or authority are closed in good order and opened again. Nothing is lost. A
+   * certificate of another authority begins a new incarnation. A certificate that peers will refuse causes a process
+   * warning.
    *
    * To change a cluster's key, go from `old` to `[old, new]` on all peers, then to `[new, old]` on all, then to `new`.
    * @throws TelepathineError `ERR_OPTION`, also without those options. Nothing has changed then.
@@ -578,7 +581,7 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   }
 }
 
-/** Handles an event of another peer. The third argument is its name. */
+/** Handles an event of another peer. The third argument is the event's name. */
 export type HearHandler<T = unknown, S extends Schema = Unchecked> = (
   this: Telepathine<S>,
   data: T,
@@ -625,7 +628,7 @@ export interface TelepathineEvents {
    * each host and reason, and at most 16 times in all; {@link Telepathine.rejections} counts everything.
    */
   'peer:rejected': [rejection: Rejection]
-  /** An attempt of a durable job has failed on this peer, also the last one. */
+  /** An attempt of a durable job has failed on this peer. The last attempt is reported too. */
   'job:failed': [job: FailedJob]
   /** A worker of this peer has made a job a dead letter. */
   'job:dead': [job: FailedJob]

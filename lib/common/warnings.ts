@@ -24,19 +24,21 @@ export interface Report {
   readonly code: ErrorCode
   /** Reports with the same subject and code share a line. */
   readonly subject: string
-  /** Other peers and the dashboard get it too. */
+  /** What has happened. Other peers and the dashboard see this text too. */
   readonly cause: string
-  /** May be absent if the cause states the rule that was broken. */
+  /** What the user can do. May be absent if the cause states the rule that was broken. */
   readonly remedy?: string | undefined
   /** Makes the report a loss. A warning gets one line; a loss gets lines until their counts cover all that was lost. */
   readonly lost?: LostThing | undefined
-  /** Default: 1. */
+  /** How many things were lost; default 1. */
   readonly count?: number | undefined
   /** The text of an error. It may be private, so it stays in this process. */
   readonly detail?: string | undefined
   /** The process warning shows this error with its stack, in place of the text. */
   readonly error?: Error | undefined
-  /** The program has got it as an event or a rejection, so there is no process warning. */
+  /**
+   * Whether the program has already got an event or a rejection for this report. If so, no process warning is printed.
+   */
   readonly isHeard?: boolean | undefined
 }
 
@@ -50,7 +52,7 @@ export interface ReportSink {
 
 /** After a line, further losses of its subject are summed up for so long. */
 export const quietMs = 10_000
-/** Most subjects with a line of their own in that time. Further ones share a line for each code. */
+/** Most subjects with a line of their own within `quietMs`. Further subjects share one line for each code. */
 const subjectsMax = 100
 /** Remembered warnings. Beyond this number, warnings can repeat. */
 const warnedMax = 1_000
@@ -90,7 +92,7 @@ export class Reporter {
       return this.#write(report)
     }
     this.#quiet.set(key, { ...report, count: count + (this.#quiet.get(key)?.count ?? 0) })
-    // the process of a stopped peer is about to end, and a timer would not hold it
+    // A stopped peer writes the sum in the next turn, because its process may end before a timer fires.
     this.#cancel ??= this.#isStopped
       ? this.#clock.soon(() => this.#beginQuietTime())
       : this.#clock.after(this.#quietUntil - now, () => this.#beginQuietTime())
@@ -137,7 +139,7 @@ export class Reporter {
 
 /** The running peers of this process, on real time. */
 const peers = new Set<ReportSink>()
-/** Lines for the next peer that starts, which may be the one whose options they concern. */
+/** Reports kept for the next peer that starts, because they may concern that peer's options. */
 const early = new Map<Report, number>()
 const earlyMax = 20
 

@@ -35,7 +35,7 @@ const noStats: EntityStats = Object.freeze({ open: 0, waiting: 0, listeners: 0, 
 
 /**
  * The entities of one type, as one peer hosts and calls them. Each key has one owner in the cluster, which runs its
- * calls one at a time. If the peer has a queue, that stores the states and confirms the owners.
+ * calls one at a time. If the peer has a queue, the queue stores the states and confirms the owners.
  *
  * ```ts
  * const rooms = new Entities(work, Room)
@@ -73,7 +73,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     // without a queue a state moves as part of a call
     if (values === undefined)
       settings.stateBytesMax = Math.min(settings.stateBytesMax, parts.settings.maxPayloadBytes >> 2)
-    // `Calls` applies `maxPending`; searches, listeners and hand-overs do not count
+    // `Calls` applies `maxPending` itself, so that searches, listeners and hand-overs are never refused for that limit.
     const caller = new Caller(board, { ...parts.settings, maxPending: Infinity })
     const placement = new Placement(board.roster, name)
     const routes = new Routes(port, caller, name, placement)
@@ -140,8 +140,8 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   }
 
   /**
-   * Resolves to a page of the keys that have a stored state, in no particular order. A key that is stored during all
-   * pages is in exactly one.
+   * Resolves to a page of the keys that have a stored state, in no particular order. A key that is stored throughout
+   * the listing appears on exactly one page.
    *
    * @throws TelepathineError by rejection: `ERR_OPTION`, `ERR_QUEUE`, `ERR_TIMEOUT` without a host, `ERR_STOPPED`
    */
@@ -161,8 +161,8 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   }
 
   /**
-   * Closes the entity after its earlier calls, and then deletes its state. Resolves to whether it had one. It does not
-   * open the entity, so it also removes a state that `open` or `migrate` cannot handle. It rejects as a call does.
+   * Closes the entity after its earlier calls, and then deletes its state. Resolves to whether a state existed. It does
+   * not open the entity, so it also removes a state that `open` or `migrate` cannot handle. It rejects as a call does.
    */
   async delete(key: string, options?: EntityCallOptions): Promise<boolean> {
     return (await callOwner(this.#client, checkKey(key), OwnMethod.delete, callLimits(options))) as boolean

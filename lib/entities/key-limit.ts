@@ -1,11 +1,11 @@
 /**
- * A limit that the keys of a type share, and that no key can close to the others. Up to the limit, any key gets what it
- * asks for. Beyond it, a key gets an equal share of what is left of a reserve of the same size.
+ * A limit that the keys of a type share, and that no busy key can use up for the other keys. Up to the limit, any key
+ * gets what it asks for. Beyond it, a key gets an equal share of what is left of a reserve of the same size.
  */
 export class KeyLimit {
   total = 0
   readonly #limit: number
-  /** Only amounts above 0. */
+  /** The amount that each key holds. Keys that hold nothing are removed. */
   readonly #amounts = new Map<string, number>()
 
   constructor(limit: number) {
@@ -23,7 +23,7 @@ export class KeyLimit {
     return (own + amount) * keys <= Math.min(this.#limit, 2 * this.#limit - this.total)
   }
 
-  /** @param amount negative to give it back */
+  /** @param amount negative to release an amount */
   add(key: string, amount: number): void {
     const own = this.amountOf(key) + amount
     this.total += amount

@@ -7,7 +7,7 @@ import type { EntitiesOptions, EntityCallOptions, EntityKeysOptions, ListenOptio
 
 const keyBytesMax = 512
 export const pageKeysMax = 1_000
-/** A value of an engine has up to 768 KiB. */
+/** An engine's value holds up to 768 KiB, which must also cover the fields stored with the state. */
 const stateBytesMax = 760 << 10
 
 const entitiesOptions = new OptionReader<EntitiesOptions>([
@@ -74,7 +74,7 @@ export function keysSettings(given: EntityKeysOptions): { readonly after: string
 
 export function checkKey(key: unknown): string {
   if (typeof key === 'string' && key !== '' && !/\p{Surrogate}/u.test(key)) {
-    // a character has at most three bytes
+    // A UTF-16 unit takes at most three bytes, so short keys need no count of their bytes.
     if (3 * key.length <= keyBytesMax || Buffer.byteLength(key) <= keyBytesMax) return key
   }
   throw refuse('key', key, `a well-formed string of 1 to ${keyBytesMax} bytes`, 'ERR_KEY')

@@ -29,7 +29,7 @@ export const standingBy = Number.MAX_SAFE_INTEGER
  * The copy of a database is another store, if its hosts and those of the original know their places.
  */
 export class Placement {
-  /** While this peer finishes its work: its name. It keeps the shards if no other host takes them. */
+  /** This peer's name while it finishes its work in a stop. The peer keeps the shards if no other host exists. */
   lastResort: string | undefined
   readonly #roster: Roster
   readonly #services: ReturnType<typeof servicesOf>
@@ -69,13 +69,13 @@ export class Placement {
     return this.#hosts.size > 0
   }
 
-  /** The earliest time that a live host of that store advertises; Infinity without one. */
+  /** The earliest `since` among the live hosts of the store that counts; Infinity without such a host. */
   get since(): number {
     const adverts = this.endpoints.map(advertOf)
     return Math.min(...adverts.filter((each) => this.counts(each)).map(({ since }) => since))
   }
 
-  /** Whether a host has the store whose hosts get the shards. */
+  /** Whether a host uses the store that counts. Only such hosts get shards. */
   counts({ store, place }: HostAdvert): boolean {
     return store === this.store && (place === '' || this.#place === '' || place === this.#place)
   }
@@ -90,7 +90,7 @@ export class Placement {
     return this.#hosts.size === 0 ? peer === this.lastResort : this.#hosts.has(peer)
   }
 
-  /** Undefined while there is no host. */
+  /** The host that should own a shard; undefined while there is no host. */
   proposed(shard: number): string | undefined {
     this.#update()
     return this.#hosts.size === 0 ? this.lastResort : (this.#proposed[shard] ??= this.#choose(shard))

@@ -15,7 +15,9 @@ export class StrayCopy {
   /** Whether the method has changed a part that no setter can watch: bytes, an array's length, objects in a Set. */
   hasBlindSpot = false
   #isWritten = false
-  /** Fields that only the method's copy has. Here they are hidden, and exist so that their removal shows. */
+  /**
+   * Fields that only the method's copy has. This copy has them as hidden fields, so that a `delete` can be detected.
+   */
   readonly #hidden = new Map<object, Set<string>>()
 
   constructor(value: unknown) {

@@ -25,7 +25,7 @@ export class Turn implements HandlerContext, CallTimes {
   service: Pick<LocalService, 'lastArrivalAt' | 'throttle'> | undefined
   beganAt = 0
   dueAt = Infinity
-  /** Whether its code has run and ended. */
+  /** Whether the turn's code has run and ended. */
   isFinished = false
   hasThrown = false
   isAborted = false
@@ -34,15 +34,15 @@ export class Turn implements HandlerContext, CallTimes {
   id: string | undefined
   /** Ends the step that the turn waits for. */
   onAbort: (() => void) | undefined
-  /** Called when the stored state has been read for it. */
+  /** Called when the stored state has been read for this turn. */
   onLoad: (() => void) | undefined
-  /** Its copy of the state, once it has asked for one. */
+  /** The turn's copy of the state, made on first access. */
   copy: { value: unknown } | undefined
-  /** The copy that code outside its async context has got meanwhile. */
+  /** The copy given to code that ran during the turn, but outside its async context. */
   strayCopy: StrayCopy | undefined
-  /** The encoded initial state, once it has deleted the stored one. */
+  /** The encoded initial state, set once the turn has deleted the stored state. */
   initial: Uint8Array | undefined
-  /** Undefined: as before. */
+  /** Whether the entity is kept open after the turn; undefined leaves that unchanged. */
   isKept: boolean | undefined
   events: Uint8Array[] | undefined
   eventBytes = 0
@@ -50,7 +50,7 @@ export class Turn implements HandlerContext, CallTimes {
   #controller: AbortController | undefined
   #reason: unknown
 
-  /** @param served undefined if no caller waits for it */
+  /** @param served undefined if no caller waits for the turn */
   constructor(act: Turn['act'], chain: readonly string[] = none, served?: Call) {
     this.act = act
     this.chain = chain
@@ -68,7 +68,7 @@ export class Turn implements HandlerContext, CallTimes {
     return { from: this.#served.from, deadline: this.#served.deadline, signal: this.#controller.signal }
   }
 
-  /** Drops its arguments and changes: a timer that was set in its async context keeps the turn in memory. */
+  /** Drops the turn's arguments and changes. A timer set in the turn's async context would keep them in memory. */
   clear(): void {
     this.args = none
     this.copy = this.strayCopy = this.initial = this.events = undefined

@@ -14,7 +14,8 @@ export interface Entity<State = unknown, Event = unknown> {
   readonly key: string
   /**
    * Each method and hook gets a copy of its own, which is stored when it returns. Other code, such as a timer, gets a
-   * copy that it must not change: that throws, or fails the running method. It changes the state by a call.
+   * copy that it must not change: that throws, or fails the running method. To change the state, such code calls a
+   * method.
    */
   state: State
   /** Aborts when the entity closes, or when this peer may have lost it. */

@@ -38,7 +38,7 @@ export type Request =
   | readonly [kind: typeof Ask.locate, shard: number, isNested: boolean]
   /** A stream: `true` when the listener is connected, and then encoded events. It ends where events may be missing. */
   | readonly [kind: typeof Ask.listen, key: string, token: number]
-  /** Without a queue: whether the sender may begin the shard empty. `view` sums up whom it asks. */
+  /** Without a queue: whether the sender may begin the shard empty. `view` is a hash of the peers that it asks. */
   | readonly [kind: typeof Ask.isFree, shard: number, view: number]
   /** Without a queue: the states of a shard from index `at` on. Answered by whether they were accepted. */
   | readonly [kind: typeof Ask.transfer, shard: number, token: number, at: number, total: number, states: MovedState[]]

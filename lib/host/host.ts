@@ -123,7 +123,7 @@ export class Host {
     const state = this.#parts.gossip.peer(address)?.state
     if (state === 'alive' || state === 'suspect') return false
     if (!this.#running) return true
-    // A peer that has stopped may run again, and know no other.
+    // A stopped peer is dialled too, because it may have restarted without knowing any other peer.
     const added = this.#parts.gossip.join(address, true, this.#parts.clock.now())
     this.kick()
     return added && state === undefined
@@ -215,8 +215,8 @@ export class Host {
 
   /**
    * Leaves the cluster, waits at most `timeoutMs` until the live peers hold the own log, and closes everything.
-   * Resolves with the peers that may lack own writes. Calls `unshared` if the last write has reached no peer,
-   * although the seeds name another one than `name`.
+   * Resolves with the peers that may lack own writes. Calls `unshared` if the last write has reached no peer, although
+   * the seeds name a peer other than `name`.
    */
   async stop(timeoutMs: number, name: string, unshared: () => void): Promise<readonly string[]> {
     const { gossip, transport, clock } = this.#parts
@@ -281,7 +281,7 @@ export class Host {
     let cancel = clock.soon(next)
     await awaited(clock, finished.promise)
     cancel()
-    // The wait ends early if a test drives the clock.
+    // The wait ends early if a test drives the clock, so the remaining slices run now.
     while (gossip.hasTasks) runSlice()
   }
 

@@ -5,7 +5,7 @@ import { TelepathineError } from '../common/errors.js'
 import type { SeedAddresses } from './seed-addresses.js'
 import { lookEveryMs, retryMs } from './seed-lookups.js'
 
-/** A call that has no result after this many further looks has failed. */
+/** A call of the seed function counts as failed if it has no result after this many further intervals. */
 const looksMax = 6
 
 /** What {@link SeedCalls} use of their host. */
@@ -16,7 +16,7 @@ export interface SeedCallParts {
   readonly clock: Clock
   /** Reports whether the function has yet to list its addresses. */
   busy(isBusy: boolean): void
-  /** Receives the present addresses, without the peer's own ones. */
+  /** Receives the present addresses, without the peer's own addresses. */
   found(addresses: readonly string[]): void
   /** Receives the first of several failures in a row. */
   failed(error: Error): void
@@ -27,7 +27,7 @@ export class SeedCalls {
   /** The result of the last successful call, without the peer's own addresses. */
   listed: readonly string[] = []
   readonly #parts: SeedCallParts
-  /** The call whose result counts, and the looks that it has held up. */
+  /** The pending call of the seed function, and the number of regular calls that were skipped for it. */
   #call: { looks: number; isOutdated: boolean } | undefined
   #hasFailed = false
   #hasListed = false
@@ -56,7 +56,7 @@ export class SeedCalls {
     else this.#call.isOutdated = true
   }
 
-  /** Begins no further call. One under way still counts. */
+  /** Begins no further call. The result of a pending call is still used. */
   finish(): void {
     this.#isFinishing = true
     this.#cancelTimer?.()

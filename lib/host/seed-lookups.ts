@@ -24,7 +24,7 @@ export interface SeedLookupParts {
   isLive(name: string): boolean
   /** Reports whether a name has yet to list its addresses. */
   busy(isBusy: boolean): void
-  /** Receives the present addresses of a seed, with the peer's name in place of its own ones. */
+  /** Receives the present addresses of a seed, with the peer's name in place of its own addresses. */
   found(seed: string, addresses: readonly string[]): void
 }
 
@@ -35,7 +35,7 @@ export class SeedLookups {
   readonly #pending = new Set<string>()
   /** Seeds that have listed an address. */
   readonly #listed = new Set<string>()
-  /** The other seeds, each with the cancellation of its next try. */
+  /** Seeds that have not listed an address yet, each with a function that cancels its next try. */
   readonly #unlisted = new Map<string, (() => void) | undefined>()
   #cancelTimer: (() => void) | undefined
   #isFinishing = false
@@ -57,7 +57,7 @@ export class SeedLookups {
     if (!this.#pending.has(seed) && !this.#parts.isLive(seed)) void this.#lookUp(seed, target.host, target.port)
   }
 
-  /** Begins no further look-up. Those under way still count. */
+  /** Begins no further look-up. The results of pending look-ups are still used. */
   finish(): void {
     this.#isFinishing = true
     this.#cancelTimer?.()
@@ -75,7 +75,7 @@ export class SeedLookups {
     if (!this.#isStopped) this.#parts.busy([...this.#unlisted.keys()].some(isAwaited))
   }
 
-  /** @param pauseMs before the next try, if this one fails and the name has never listed an address */
+  /** @param pauseMs the pause before a retry, if this look-up fails and the name has never listed an address */
   async #lookUp(seed: string, host: string, port: number, pauseMs = retryMs): Promise<void> {
     const { name, seeds, transport, clock } = this.#parts
     let addresses: string[] | undefined

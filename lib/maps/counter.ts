@@ -8,8 +8,8 @@ import { afterListenerChange, type Handle, type Handles } from './handles.js'
 import type { SharedTables } from './shared-tables.js'
 
 /**
- * Number of shares from which on no further process can add to a counter. Shares outlive their processes, so one that
- * crashes and restarts for days would fill the memory of all peers.
+ * Number of shares from which on no further process can add to a counter. Shares outlive their processes, so a process
+ * that crashes and restarts for days would fill the memory of all peers.
  */
 export const sharesMax = 100_000
 /** Reading a share takes about as long as so many pieces of an answer. */
@@ -32,7 +32,7 @@ export class Counter extends EventEmitter<CounterEvents> {
   readonly #handles: Pick<Handles<Handle>, 'review'>
   /** Undefined while the name has no entries. */
   #table: Table | undefined
-  /** The sum of the shares of all other processes; undefined after one has changed. */
+  /** The sum of the shares of all other processes; undefined after such a share has changed. */
   #others: ExactSum | undefined
   /** The sum that listeners know. */
   #reported: number | undefined
@@ -107,7 +107,7 @@ export class Counter extends EventEmitter<CounterEvents> {
       throw refuse(`number of processes that added to ${this.name}`, table.size, `below ${sharesMax}`, 'ERR_TOO_LARGE')
     }
     const share = this.#shareOf(origin) + amount
-    // A smaller amount vanishes in the rounding of a sum that is close to the limit.
+    // Only a huge amount needs a check of the sum: near the largest number, rounding absorbs any smaller amount.
     if (!Number.isFinite(share) || (Math.abs(amount) > 1e290 && !Number.isFinite(this.#sumWith(share)))) {
       throw refuse('amount', amount, `a number that keeps ${this.name} finite`, 'ERR_VALUE')
     }
@@ -116,7 +116,7 @@ export class Counter extends EventEmitter<CounterEvents> {
 
   /**
    * Removes the counter for all peers: it reads 0, and its shares are freed. It can be used again. A process that adds
-   * later, but has not heard of it yet, keeps its whole share.
+   * later, but has not heard of the deletion yet, keeps its whole share.
    *
    * @returns whether any process had added to it
    * @throws TelepathineError `ERR_OVERLOAD`, `ERR_STOPPED`

@@ -3,7 +3,7 @@ import { EventEmitter } from 'node:events'
 /** A map, a counter or a presence list, as the program holds it. */
 export interface Handle {
   readonly name: string
-  /** Whether it has entries or watchers. */
+  /** Whether the handle has entries or watchers. */
   readonly isInUse: boolean
   eventNames(): readonly unknown[]
   getMaxListeners(): number
@@ -46,7 +46,7 @@ export class Handles<T extends Handle> {
     return this.#kept
   }
 
-  /** Holds a handle strongly while a new one would differ from it. */
+  /** Holds a handle strongly while it has entries, listeners or settings, which garbage collection would lose. */
   review(handle: T): void {
     const isNeeded =
       handle.isInUse || handle.eventNames().length > 0 || handle.getMaxListeners() !== EventEmitter.defaultMaxListeners
@@ -55,7 +55,7 @@ export class Handles<T extends Handle> {
   }
 }
 
-/** `once` and `prependOnceListener` call these. */
+/** The methods that change an emitter's listeners. `once` and `prependOnceListener` go through these methods. */
 const listenerMethods = [
   'on',
   'addListener',

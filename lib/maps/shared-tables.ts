@@ -56,9 +56,12 @@ const deletionMsMin = 10_000
 export class SharedTables {
   readonly peer: SharingPeer
   readonly #observerOf: (table: Table) => TableObserver | undefined
-  /** The option `deletionMS` by prefix. A program gives it once, so it outlasts the table. */
+  /** The option `deletionMS` by prefix. A program gives the option once, so it must outlast an emptied table. */
   readonly #deletionMs = new Map<string, number>()
-  /** By prefix, the floors of forgotten tables that a wrong clock has put ahead of the own stamps. */
+  /**
+   * The floors of forgotten tables, by prefix, if a wrong clock has put them ahead of this peer's stamps. Later writes
+   * must still exceed them.
+   */
   readonly #floors = new Map<string, number>()
   readonly #watchers = new Set<SharedWatcher>()
   #origin: string | undefined
@@ -161,7 +164,7 @@ export class SharedTables {
     if (table !== undefined) table.deletionMs = deletionMs
   }
 
-  /** A write gets a stamp above that of the one that it replaces. So it wins, even if a clock is wrong. */
+  /** A write gets a higher stamp than the write that it replaces, so it wins even if a clock is wrong. */
   #write(table: Table, key: string, record: BorrowedBytes, ttlMs: number | undefined, above = 0): boolean {
     const { gossip, stamps } = this.peer
     const row = table.find(key)
@@ -197,11 +200,11 @@ export class SharedTables {
   /** Calls handlers after the present batch: they find all layers and all maps up to date. */
   later(deliver: () => void): void {
     if (this.#deliveries.push(deliver) > 1) return
-    // `queueMicrotask` takes longer, most of all in a process that rarely calls it.
+    // A promise is faster than `queueMicrotask`, most of all in a process that rarely calls that function.
     void Promise.resolve().then(() => {
       const deliveries = this.#deliveries
       this.#deliveries = []
-      // The batch has the writes of several requests.
+      // The batch holds writes of several requests, so handlers must not run in the first writer's async context.
       outsideRequest(() => {
         for (const each of deliveries) each()
       })

@@ -59,19 +59,16 @@ export class Shared implements PeerObserver {
     this.#beliefDeletions = this.#store.open('B', '')
   }
 
-  /** The map of this name. */
   map(name: string, options: SharedMapOptions = {}): SharedMap {
     const map = this.#maps.open(checked(name))
     map.configure(options)
     return map
   }
 
-  /** The counter of this name. */
   counter(name: string): Counter {
     return this.#counters.open(checked(name))
   }
 
-  /** The list of who is where of this name. */
   presence(name: string): Presence {
     return this.#presences.open(checked(name))
   }

@@ -57,7 +57,7 @@ export class SocketTransport implements Transport {
 
   /**
    * @param wall returns unix time in ms, for the replay protection of datagrams
-   * @param pulse that of the peer, if it has the system's clock
+   * @param pulse the peer's pulse, if the peer uses the system's clock
    */
   constructor(limits: Partial<SocketLimits> = {}, wall: () => number = Date.now, pulse = new Pulse(systemClock)) {
     this.#pulse = pulse
@@ -135,7 +135,7 @@ export class SocketTransport implements Transport {
       socket
         .on('connect', () => end('accepted'))
         .on('error', () => end('failed'))
-        // After a stall of this process, an answer that came in time is still unread.
+        // Waits one more turn, because after a stall of this process a timely answer may still be unread.
         .on('timeout', () => setImmediate(end, 'unanswered'))
     })
   }

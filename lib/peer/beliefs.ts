@@ -61,7 +61,7 @@ export class Beliefs {
   /** Adopts matching keys from now on, and those known already. Returns a function that ends it. */
   add(pattern: string, handler: Believed): () => void {
     const off = this.#topics.add(pattern, handler)
-    // the caller continues before its handler is called
+    // Known keys are adopted in a microtask, so that the handler is not called before `add` returns.
     queueMicrotask(() => {
       if (compile(pattern) === undefined) this.#reconsider(pattern)
       else this.#reconsiderAll(this.#keysOf(this.#believer.gossip.peers('all')))

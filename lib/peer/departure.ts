@@ -7,18 +7,18 @@ import type { StopRegistry } from './stop-registry.js'
 
 /** Most peers that an error names. */
 const namedMax = 5
-/** The end of a stop's time that layers cannot use up, so that the leave can be confirmed. At most half of it. */
+/** The part of a stop's timeout that is reserved for confirming the leave. At most half of the timeout is reserved. */
 const leaveMs = 1_000
 
 /** One stop of a peer: its time limits, and how the program learns that confirmations are missing. */
 export class Departure {
   readonly #clock: Clock
   #timeoutMs: number
-  /** Undefined: the layers are only flushed. */
+  /** The time that running work has to finish. Undefined: the layers are only flushed. */
   #graceMs: number | undefined
-  /** Undefined until the drain is over. */
+  /** When the layers began to stop; undefined until the drain is over. */
   #layersBeganAt: number | undefined
-  /** Whether a caller has set the limit. It then gets an error in place of a warning. */
+  /** Whether a caller has set the limit. That caller gets an error in place of a warning. */
   #isChecked = false
   #error: TelepathineError | undefined
   /** The part of the timeout that the layers have spent. */
@@ -63,7 +63,10 @@ export class Departure {
     }
   }
 
-  /** Runs the steps of the layers, and calls `stop` when they are done or their time is over; without any, at once. */
+  /**
+   * Runs the steps of the layers, and calls `stop` when they are done or their time is over. Without steps, `stop` is
+   * called at once.
+   */
   stopLayers(layers: StopRegistry, stop: () => Promise<void>): Promise<void> {
     const clock = this.#clock
     const beganAt = (this.#layersBeganAt = clock.now())
@@ -90,7 +93,7 @@ export class Departure {
     this.#endWait = () => {
       cancel?.()
       this.#endWait = undefined
-      // the remaining steps run without their waits
+      // Exhausting the generator runs the remaining steps at once, without their waits.
       if (!isInStep) void Promise.all(waits)
       this.#spentMs = spentMs()
       const exits = flushed === undefined ? layers.kill() : []
@@ -98,7 +101,7 @@ export class Departure {
       waited.resolve()
     }
     const run = async (): Promise<void> => {
-      // the user's code may call `stop()` again from a step, and must find this stop under way
+      // Yields first, because user code in a step may call `stop()` again, and must find this stop under way.
       if (flushed === undefined) await Promise.resolve()
       for (;;) {
         isInStep = true
@@ -108,7 +111,7 @@ export class Departure {
         await value
       }
     }
-    // the steps must not end with the handler that has called `stop()`
+    // The steps run outside the caller's context, or they would be aborted with a handler that called `stop()`.
     void outsideRequest(run).finally(() => this.endWait())
     return (this.#stopped = awaited(clock, waited.promise).then(() => {
       this.endWait()

@@ -40,11 +40,11 @@ type State =
   /** Not started yet, or the start has failed. Writes wait for the next start. */
   | { readonly kind: 'idle' }
   | { readonly kind: 'starting'; readonly cancel: AbortController; readonly begun: Promise<void> }
-  /** Also while a {@link Departure} waits for the layers. */
+  /** The peer also counts as running while a {@link Departure} waits for the layers. */
   | { readonly kind: 'running' }
   /** The peer still runs, but `/readyz` answers 503. */
   | { readonly kind: 'draining'; readonly cancel: AbortController; readonly stopped: Promise<void> }
-  /** Without a departure if the stop has cancelled a start. */
+  /** `departure` is undefined if the stop has cancelled a start. */
   | { readonly kind: 'stopping'; readonly departure?: Departure | undefined }
   /** The peer has left its cluster. Writes are refused. */
   | { readonly kind: 'stopped' }
@@ -188,7 +188,7 @@ export class PeerLifecycle {
     return this.#departure.stopLayers(this.#steps.stops, stopNow)
   }
 
-  /** A stop with `grace` has come too early or too late for the sequence: no work runs, but the layers must end. */
+  /** Ends the layers for a stop with `grace` that came before the peer ran, or after a plain stop had begun. */
   async #closeLayersAfter(stopped: Promise<void>, timeoutMs: number): Promise<void> {
     await stopped
     if (this.#state.kind !== 'idle' && this.#state.kind !== 'stopped') return

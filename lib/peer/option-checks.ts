@@ -62,7 +62,7 @@ export interface Settings {
 
 /** The checked options of `stop()`. */
 export interface StopSettings extends Filled<Omit<StopOptions, 'grace'>> {
-  /** Undefined: the layers are only flushed. */
+  /** The time that running work has to finish. Undefined: the layers are only flushed. */
   readonly grace: number | undefined
   /** Whether missing confirmations are an error for the caller. */
   readonly isTimeoutGiven: boolean

@@ -42,7 +42,7 @@ export interface PeerObserver {
   linkDown?(peer: string, how: LinkDown): void
   /** The connection to a dead peer is about to be closed. True keeps it open, until {@link PeerPort.drop}. */
   keepsLink?(peer: string): boolean
-  /** Fewer bytes wait for a peer than did. */
+  /** The number of bytes that wait for a peer has fallen. */
   drained?(peer: string): void
 }
 
@@ -133,7 +133,7 @@ export class PeerPort {
   readonly random: Random
   /** Whether the clock is the machine's own, so that figures of the machine may show. */
   readonly isReal: boolean
-  /** The host that the peer listens on; `auto` if that is the address which it finds. */
+  /** The host that the peer listens on; `auto` if the peer listens on the address that it finds at its start. */
   readonly bind: string
   /** What this peer knows of its cluster. */
   readonly state: ClusterState
@@ -196,7 +196,7 @@ export class PeerPort {
     return this.#parts.gossip.hasJoined
   }
 
-  /** Whether it also lacks nothing: `joined()` has not given up with a part. */
+  /** Whether the peer holds all of its cluster's state. False if `joined()` has resolved with a partial copy. */
   get isComplete(): boolean {
     return this.#parts.gossip.isComplete
   }
@@ -206,7 +206,7 @@ export class PeerPort {
     this.#parts.gossip.layerPrefixes.add(prefix)
   }
 
-  /** Lets other peers read {@link PeerPort.startOf} of this one. Call it before the write that makes them ask. */
+  /** Lets other peers read {@link PeerPort.startOf} of this peer. Call it before the write that makes them ask. */
   publishStart(): void {
     this.#parts.gossip.publishStart(this.clock.now())
   }

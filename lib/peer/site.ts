@@ -14,7 +14,7 @@ export function stackOf({ isReal }: PeerPort): string {
   return isReal ? (ownStack ??= hashOf(readStack())) : 'simulated'
 }
 
-/** Where a peer listens: its stack if it listens on the address in its name, and otherwise a place of its own. */
+/** Identifies where a peer listens: its network stack, plus its `bind` if that differs from the address in its name. */
 export function siteOf(port: PeerPort): string {
   const { bind, name, isReal } = port
   const isAtName = !isReal || bind === 'auto' || isUnspecified(bind) || bind === parseAddress(name).host
@@ -24,13 +24,13 @@ export function siteOf(port: PeerPort): string {
 /**
  * Whether this peer would dial another socket than that of a member, so that a refusal proves nothing about it.
  *
- * @param site of the member; empty if it is unknown
+ * @param site the member's {@link siteOf}; empty if it is unknown
  */
 export function dialsElsewhere(port: PeerPort, name: string, site: string): boolean {
   return site !== '' && site !== stackOf(port) && isLoopback(parseAddress(name).host)
 }
 
-/** The number of a namespace is used again only after its last process has ended. */
+/** Linux reuses the number of a network namespace only after its last process has ended, so live stacks differ. */
 function readStack(): string {
   const read = (act: () => string): string | undefined => {
     try {

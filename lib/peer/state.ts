@@ -107,8 +107,8 @@ export class ClusterState {
   }
 
   /**
-   * The same one by one, for a reader that pauses. Each key that exists throughout comes once, and none comes twice.
-   * Undefined stands for an entry that is left out, so that the reader can bound its work.
+   * Yields the keys of a peer one by one, for a reader that pauses. Each key that exists throughout comes once, and
+   * none comes twice. Undefined stands for an entry that is left out, so that the reader can bound its work.
    */
   *walkKeys(peer: string): Iterable<string | undefined> {
     const { gossip, clock } = this.#parts

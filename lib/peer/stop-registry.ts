@@ -10,38 +10,42 @@ import type { Clock } from '../common/time/clock.js'
 export interface StopSteps {
   /** The drain is over: takes no more work from outside, but still serves the work of this peer. */
   refuse?(): void
-  /** Whether it has unfinished work. The grace ends early when no layer has any. */
+  /** Whether the layer has unfinished work. The grace ends early when no layer has any. */
   isBusy?(): boolean
-  /** Whether it has unfinished work that runs outside a handler, such as a web request, and so may make any call. */
+  /**
+   * Whether the layer has unfinished work that runs outside a handler, such as a web request, and so may make any call.
+   */
   needsCalls?(): boolean
   /** The grace is over: aborts the work that runs, and returns the rest to its senders. */
   abort?(): void
-  /** Passes on what outlives this peer. @param limitMs how long the peer waits at most */
+  /** Passes on the state that outlives this peer. The peer waits at most `limitMs`. */
   handOver?(limitMs: number): Promise<unknown> | undefined
-  /** Waits until the other peers have its messages. */
+  /** Waits until the other peers have the layer's messages. */
   flush?(limitMs: number): Promise<unknown> | undefined
   /** Ends the layer for good. */
   close?(): Promise<unknown> | undefined
-  /** The time of the layers is over: kills its processes. The stop waits for their exits, which follow at once. */
+  /** The time limit is over: kills the layer's processes. The stop waits for their exits, which follow at once. */
   kill?(): Promise<unknown> | undefined
 }
 
-/** A layer that is built on another one, whose own stop ends it too. */
+/** A layer that is built on another layer, its `base`. Stopping the base stops this layer too. */
 export interface DependentSteps extends StopSteps {
   readonly base: object
-  /** Runs its steps up to `handOver`, after the work of its base has ended. */
+  /** Runs the layer's steps up to `handOver`, after the work of its base has ended. */
   stopBefore(graceMs: number): Promise<void>
   close(): undefined
 }
 
-/** How often a stop asks its layers whether they are busy. Work passes between them, so no single one can know. */
+/**
+ * How often a stop asks all layers whether they are busy. It polls, because an idle layer can get work from another.
+ */
 const pollMs = 10
 /** Work that no layer knows of, such as a listener for a closed connection, has so long to make its calls. */
 const strayCallsMs = 1_000
 
 /** The layers of one peer. */
 export class StopRegistry {
-  /** From the end of the drain of a stop with `grace`, until the peer has stopped its layers. */
+  /** True from the end of the drain of a stop with `grace`, until the peer has stopped its layers. */
   isFinishing = false
   readonly #clock: Clock
   readonly #layers = new Set<StopSteps>()
@@ -51,7 +55,7 @@ export class StopRegistry {
     this.#clock = clock
   }
 
-  /** Whether code outside handlers must make no more calls. A loop of them would use up the grace. */
+  /** Whether code outside handlers must make no more calls. A loop of such calls would use up the grace. */
   get refusesStrayCalls(): boolean {
     return this.isFinishing && this.#clock.now() - this.#neededCallsAt > strayCallsMs && !this.#needsCalls()
   }
@@ -90,14 +94,16 @@ export class StopRegistry {
     for (const layer of this.#layers) layer.abort?.()
   }
 
-  /** Hands over, flushes and closes. Each step may need the later ones of other layers. */
+  /**
+   * Hands over, flushes and closes. All layers finish one step before the next, so no layer loses another too early.
+   */
   *leave(leftMs: () => number): Generator<Promise<unknown>> {
     yield Promise.allSettled(this.#each((layer) => layer.handOver?.(leftMs())))
     yield Promise.allSettled(this.flush(leftMs()))
     yield Promise.allSettled(this.#each((layer) => layer.close?.()))
   }
 
-  /** Returns the promises of the exits. */
+  /** Kills the processes of all layers, and returns the promises of their exits. */
   kill(): Promise<unknown>[] {
     return this.#each((layer) => layer.kill?.())
   }

@@ -55,15 +55,16 @@ export interface StopOptions {
    */
   readonly drainMS?: number | undefined
   /**
-   * Then take no more work, and give the running work this time to finish, in milliseconds. With this option the peer
-   * stops all that was built on it, for good: the requests of its `server`, dispatchers, leaders, entities, Socket.IO
-   * servers, servents, agents, mappers, apps and files. Without it, running handlers are aborted at once.
+   * After the drain, take no more work, and give the running work this time to finish, in milliseconds. With this
+   * option the peer stops all that was built on it, for good: the requests of its `server`, dispatchers, leaders,
+   * entities, Socket.IO servers, servents, agents, mappers, apps and files. Without it, running handlers are aborted at
+   * once.
    */
   readonly grace?: number | undefined
   /**
-   * Then hand over, flush and leave within this time, in milliseconds; not Infinity. With this option, `stop()` rejects
-   * with `ERR_TIMEOUT` if some peers have not confirmed the last writes. Without it, it waits 10 seconds and reports
-   * the loss.
+   * After the grace, hand over, flush and leave within this time, in milliseconds; not Infinity. With this option,
+   * `stop()` rejects with `ERR_TIMEOUT` if some peers have not confirmed the last writes. Without the option, `stop()`
+   * waits 10 seconds and reports the loss.
    */
   readonly timeoutMS?: number | undefined
 }

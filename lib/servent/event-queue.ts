@@ -49,7 +49,7 @@ export class EventQueue {
     return true
   }
 
-  /** Sends no further batch, so that none reaches a successor. The one in transit may still be confirmed. */
+  /** Sends no further batch, so that none reaches the peer's successor. The batch in transit may still be confirmed. */
   peerGone(): void {
     this.#isPeerGone = true
   }

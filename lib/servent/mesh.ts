@@ -244,13 +244,14 @@ export class ServentMesh {
   }
 
   #createQueue(peer: Peer): EventQueue {
-    // A batch can outlast a false death of the peer. The key keeps the first batch of the next queue behind it.
+    // A batch can still be in transit when its peer is wrongly declared dead. The key keeps the next queue's first
+    // batch from overtaking it.
     const options = { target: peer.name, select: { key: 'events' }, timeout: 0, detached: true }
     return new EventQueue({
       name: peer.name,
       clock: this.#port.clock,
       stalls: this.stalls,
-      // Not a push: that is confirmed before the receiver knows the sender, and may drop the events.
+      // A push would be confirmed before the receiver knows the sender, so dropped events would go unreported.
       send: (batch) => this.#work.request(service, ['events', this.#handlers.id, batch], options),
       failed: (error, events) => {
         this.#port.reporter.report({

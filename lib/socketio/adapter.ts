@@ -94,11 +94,11 @@ export class TelepathineAdapter extends ClusterAdapter {
 
   override init(): void {
     this.#hub.open(this.#server)
-    // each server has this namespace
+    // Every Socket.IO server has the namespace `/`, so this registers the steps once for each server.
     if (this.nsp.name === '/') this.#unregister ??= this.#hub.stops.add(stopStepsOf(this.nsp.server as StoppableServer))
   }
 
-  /** Resolves when the other servers have the packets and the sessions of this one. */
+  /** Resolves when the other servers have the packets and the sessions of this server. */
   override async close(): Promise<void> {
     this.#unregister?.()
     const handover = this.#recovery?.close()
@@ -150,7 +150,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     const isCounted = isRecoverable(packet, flags) && !flags.local
     const isForOwnSockets = isCounted && rooms.size > 0 && [...rooms].every((room) => this.nsp.sockets.has(room))
     const number = isCounted && !isForOwnSockets ? this.#positions.next : undefined
-    // only a client of this server can acknowledge a packet with an id
+    // A packet with an id is not forwarded, because only a client of this server can acknowledge it.
     if (!flags.local && id === undefined) {
       if (this.#hub.hasReceivers(this.#server)) {
         const payload = toPayload(data, flags, this.#isJSON)

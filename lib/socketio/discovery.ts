@@ -14,7 +14,7 @@ export interface EarlyMessage {
 }
 
 interface KeptMessage extends EarlyMessage {
-  /** On the peer's clock. */
+  /** When the message was published, on the peer's clock. */
   readonly at: number
   readonly bytes: number
 }

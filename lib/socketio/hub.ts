@@ -147,7 +147,7 @@ export class AdapterHub implements PeerObserver {
     return this.#discovery.search(group, this.#remotes.values(), searcher)
   }
 
-  /** A server has missed packets, and has disconnected so many clients to show them that. */
+  /** Reports that a server has missed packets, and has disconnected clients so that they notice the gap. */
   reportGap(clients: number): void {
     this.#port.reporter.report({
       code: 'ERR_PEER_LOST',
@@ -435,7 +435,7 @@ export class AdapterHub implements PeerObserver {
     this.#check()
   }
 
-  /** A peer takes messages only from listed servers. So a closed one is listed again until the next flush. */
+  /** A peer takes messages only from listed servers. So a closed server is listed again until the next flush. */
   #postFrom({ uid, group }: Pick<LocalServer, 'uid' | 'group'>, peer: RemotePeer, parts: readonly Uint8Array[]): void {
     if (!this.#local.has(uid) && !peer.relisted.has(uid)) {
       peer.relisted.add(uid)

@@ -31,7 +31,7 @@ export function stopStepsOf(io: StoppableServer): StopSteps {
     abort: () => {
       for (const connection of connections()) connection.close(true)
     },
-    // its promise waits for the requests of a web server on another port
+    // `io.close()` is not awaited, because it would wait for the requests of a web server on another port.
     close: () => void Promise.resolve(io.close()).catch(() => undefined),
   }
 }

@@ -3,9 +3,9 @@ import { checkStore } from './check.js'
 
 /** The part of a storage adapter that the types of Keyv ask for. Only Keyv calls it. */
 export interface KeyvStore {
-  /** Keyv 5 reads this. */
+  /** The adapter's options, which Keyv 5 reads. */
   readonly opts: object
-  /** Keyv sets this. */
+  /** The namespace of the keys, which Keyv sets. */
   namespace?: string | undefined
   /** The value as Keyv has serialized it. */
   get<V>(key: string): Promise<V | undefined>
@@ -22,8 +22,8 @@ export interface KeyvStore {
 }
 
 /**
- * A storage adapter for Keyv 5 and 6. Each Keyv needs an adapter of its own. Those with
- * different namespaces may share a store.
+ * A storage adapter for Keyv 5 and 6. Each Keyv needs an adapter of its own. Adapters with different namespaces may
+ * share a store.
  *
  * ```ts
  * const cache = new Keyv(keyvStore(queue.store('cache')))
@@ -38,7 +38,7 @@ export function keyvStore(store: Store): KeyvStore {
 /** Values that the iterator reads together. */
 const readsMax = 100
 
-/** Keyv 6 leaves the namespace to an adapter only if that has all these methods, and each is `async`. */
+/** Keyv 6 leaves the namespace to an adapter only if the adapter has all these methods, and each is `async`. */
 class KeyvAdapter implements KeyvStore {
   /** Keyv 5 has an iterator only for the dialects on its list. */
   readonly opts = { dialect: 'postgres', url: '' }
@@ -50,7 +50,9 @@ class KeyvAdapter implements KeyvStore {
     this.#store = store
   }
 
-  /** Only Keyv 6 reads this. Without capabilities it passes lifetimes as Keyv 5 does. */
+  /**
+   * Detects Keyv 6, the only version that reads this property. Without capabilities it passes lifetimes like Keyv 5.
+   */
   get capabilities(): undefined {
     this.#isKeyv6 = true
     return undefined

@@ -4,7 +4,7 @@ import { checkStore } from './check.js'
 
 /** The requests of a client in its present window. */
 export interface RateLimitCount {
-  /** Including the refused ones. */
+  /** The number of requests, including refused requests. */
   totalHits: number
   /** When the window ends. */
   resetTime: Date
@@ -68,7 +68,7 @@ function ifCurrent(count: RateLimitCount | undefined): RateLimitCount | undefine
   return count !== undefined && count.resetTime.getTime() > Date.now() ? count : undefined
 }
 
-/** A `keyGenerator` may return anything, such as a header of any length. */
+/** Hashes keys that a store might refuse: a `keyGenerator` may return anything, such as a header of any length. */
 function keyOf(given: unknown): string {
   const key = String(given)
   return /^[!-~]{1,200}$/.test(key) ? key : `sha256 ${createHash('sha256').update(key, 'utf16le').digest('base64')}`

@@ -48,12 +48,12 @@ export function sessionStore<Base>(
   const texts = checkStore<string>('sessionStore', store)
   const { lifetimeMS = 86_400_000 } = sessionOptions.read(options)
   if (checkDuration('lifetimeMS', lifetimeMS, 'ERR_OPTION') === 0) throw refuse('lifetimeMS', 0, 'above 0')
-  /** Sessions as they were loaded or saved. If the store lacks one of them, it has ended. */
+  /** The sessions that were loaded or saved. If the store lacks such a session, it has ended and must not be saved. */
   const stored = new WeakMap<Session, { readonly id: unknown; readonly expires: string }>()
   const remember = (data: Session, id: unknown) => stored.set(data, { id, expires: expiresOf(data) })
 
   const expiryOf = ({ cookie }: Session): number =>
-    // a cookie that ends in 1970 is a common way to end a session
+    // A past expiry counts as now, because a cookie that expires in 1970 is a common way to end a session.
     cookie?.expires ? Math.max(new Date(cookie.expires).getTime(), Date.now()) : Date.now() + lifetimeMS
   const read = async (id: string): Promise<Session | null> => JSON.parse((await texts.get(id)) ?? 'null') as Session
   const ids = async (): Promise<string[]> => {
@@ -77,7 +77,8 @@ export function sessionStore<Base>(
       answer(done, async () => {
         const [text, expiresAt] = [JSON.stringify(data), expiryOf(data)]
         const isStored = stored.get(data)?.id === id
-        // express-session sends the headers during the save, and a client follows a redirect when it has those
+        // express-session sends the headers during the save. They are held back, or a client could follow a redirect
+        // before its session is stored.
         const response = data.req?.res
         if (response?.writableEnded === false) response.cork?.()
         try {
@@ -93,7 +94,7 @@ export function sessionStore<Base>(
       const renew = (old?: string): string | undefined => {
         if (old === undefined) return undefined
         const present = JSON.parse(old) as Session
-        // an update that returns would set the lifetime
+        // Throws to keep a newer, longer lifetime. Even an update that returned the old value would replace it.
         if (expiresOf(present) !== stored.get(data)?.expires && expiryOf(present) > expiryOf(data)) throw outdated
         return JSON.stringify({ ...present, cookie: data.cookie })
       }
@@ -131,7 +132,7 @@ function expiresOf({ cookie }: Session): string {
   return JSON.stringify(cookie?.expires ?? null)
 }
 
-/** The callback runs outside the promise, so that an error in it is not taken for one of the store. */
+/** The callback runs outside the promise, so that an error in it is not taken for a failure of the store. */
 function answer<T>(done: Callback<T> | undefined, act: () => Promise<T>): void {
   act().then(
     (result) => done && process.nextTick(done, null, result),

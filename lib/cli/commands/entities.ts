@@ -41,7 +41,7 @@ export function entities(program: Command): void {
           const query = new URLSearchParams({ limit: String(limit ?? 100), ...(from !== undefined && { from }) })
           const page = (await client.ask(`${path}?${String(query)}`)) as EntityKeys
           if (json) return printJSON(page)
-          // a key without its control characters would be another key
+          // A key with control characters is printed as JSON. Stripping them would show a different key.
           for (const each of page.keys) (plain(each) === each ? print : printJSON)(each)
           if (page.next !== undefined) warn(`there are more keys: add --from=${page.next}`)
           return

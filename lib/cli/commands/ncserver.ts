@@ -26,7 +26,7 @@ async function run(path: string | undefined): Promise<void> {
   await server.start()
   process.stdout.write(`${status(server)}\n`)
   await asked
-  // the errors of a stop are messages that did not arrive
+  // An error during the stop means lost messages, so the command must fail.
   server.on('error', () => (process.exitCode = 1))
   // the server's peer warns if other servers have not confirmed the last messages
   process.on('warning', (warning) => codeOf(warning) === 'ERR_TIMEOUT' && (process.exitCode = 1))

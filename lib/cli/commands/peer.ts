@@ -138,7 +138,7 @@ async function start(
   const host = options.apps === false ? undefined : await hostFor(self, folder, options.apps, options)
   const queue = options.queue === undefined ? undefined : await openQueue(options.queue, { name: options.queueName })
   parts.queue = queue
-  // events of other peers are printed after the name of this one
+  // Events of other peers wait until this peer's name has been printed.
   let introduced: () => void = () => undefined
   const introduction = new Promise<void>((done) => (introduced = done))
   const printEvent = options.json ? printEventJSON : printEventText

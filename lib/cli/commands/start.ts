@@ -98,7 +98,7 @@ async function deploy(
   const source = dirname(resolve(path))
   if (!existsSync(source)) throw new Error(`app must be a local path with --sign, got ${path}: no folder ${source}`)
   progress.show(`packing ${source}`)
-  // an error then names the source folder, not the copy
+  // The app is checked before packing, so that an error names the source folder and not the copy.
   await findApp(app, source)
   await using packed = await packApp(source, { signal, privateKey })
   progress.clear()

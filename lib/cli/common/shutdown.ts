@@ -57,7 +57,7 @@ async function countLosses(peer: Telepathine): Promise<number> {
 /** Ends the process once its output is written, even if users' code holds a timer or a connection. */
 export async function exit(): Promise<never> {
   const written = (stream: NodeJS.WriteStream): Promise<unknown> => new Promise((resolve) => stream.write('', resolve))
-  // process warnings are printed in the next tick
+  // Waits a turn, because Node.js prints process warnings in the next tick and the exit would drop them.
   await new Promise((resolve) => setImmediate(resolve))
   await Promise.all([written(process.stdout), written(process.stderr)])
   process.exit()

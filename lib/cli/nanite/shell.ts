@@ -58,7 +58,7 @@ export async function runShell(mapper: Mapper, streams: ShellStreams): Promise<v
   }
   const define = (context: object): void => void Object.assign(context, { Nanite: nanite, p })
   define(repl.context)
-  // `.clear` makes a new context
+  // The command `.clear` makes a new context, which would lack these globals.
   repl.on('reset', define)
   const changeable = repl as unknown as Changeable
   const evaluate = changeable.eval

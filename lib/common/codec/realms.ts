@@ -4,7 +4,7 @@ import { types } from 'node:util'
 /** Returns an equal value of this realm for a built-in type of another; undefined for all other values. */
 export function localOf(value: object): object | undefined {
   if (types.isMap(value)) return new Map(value)
-  // a subclass may have a form of its own
+  // A subclass with its own `toJSON` is not converted, because the conversion would drop that method.
   const { toJSON, constructor } = value as { toJSON?: unknown; constructor?: unknown }
   const hasOwnForm = typeof toJSON === 'function' && !/\[native code\]/.test(Function.prototype.toString.call(toJSON))
   if (hasOwnForm || constructor === undefined) return undefined

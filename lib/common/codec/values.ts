@@ -66,9 +66,9 @@ const textAt = reservedBytesMax + 3
 const textMemory = new ArrayBuffer(textAt + 3 * textLengthMax)
 const textScratch = Buffer.from(textMemory)
 
-/** Gives the encoder's bytes for a value that is only a text, in a third of its time. */
+/** Encodes a string to the same bytes as the encoder does, in a third of the time. */
 function packText(text: string, bytesMax: number, headBytes: number): BorrowedBytes {
-  // This also replaces lone surrogates.
+  // `write` replaces lone surrogates with U+FFFD, so the text needs no preparation.
   const size = textScratch.write(text, textAt)
   const start = textAt - (size < 0x20 ? 1 : size < 0x100 ? 2 : 3)
   const bytes = textAt - start + size
@@ -141,7 +141,10 @@ function viewOf(bytes: Uint8Array, start: number, end: number): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset + start, Math.max(0, end - start))
 }
 
-/** `toString` without a Buffer, which costs as much as decoding a short text. No runtime documents it. */
+/**
+ * Decodes UTF-8 without creating a Buffer, which costs as much as decoding a short text. The method is undocumented, so
+ * a runtime may lack it.
+ */
 const { utf8Slice } = Buffer.prototype as { utf8Slice?: (this: Uint8Array, start: number, end: number) => string }
 const slicesArrays = worksOnArrays()
 
@@ -157,7 +160,7 @@ function textOf(bytes: Uint8Array, start: number, end: number): string {
   return slicesArrays && utf8Slice ? utf8Slice.call(bytes, start, end) : viewOf(bytes, start, end).toString()
 }
 
-/** The decoder keeps them once another part of the process has loaded its native addition. */
+/** Whether the decoder drops a leading U+FEFF. It stops doing so once any code has loaded its native addon. */
 function dropsMarks(): boolean {
   const text = '\ufeff'.repeat(30)
   return packr.unpack(Buffer.concat([Buffer.of(0xd9, 90), Buffer.from(text)])) !== text

@@ -1,6 +1,6 @@
 import type { Clock } from './clock.js'
 
-/** A check runs so much earlier or later than asked. A heartbeat at the default interval falls into that span. */
+/** A check may run this much earlier or later than asked. A heartbeat at the default interval falls into that span. */
 const slackMs = 280
 
 interface Check {
@@ -15,7 +15,7 @@ interface Check {
  */
 export class Pulse {
   readonly clock: Clock
-  /** The time of the latest beat. A check that a beat runs still sees the one before. */
+  /** The time of the latest beat. A check that a beat runs still sees the previous beat. */
   beatAt = -Infinity
   readonly #checks = new Set<Check>()
   /** No check may run before this time. */

@@ -15,7 +15,7 @@ const recoveryTickMs = 10
 export class StallWatch {
   readonly #pulse: Pulse
   readonly #clock: Clock
-  /** Infinity while the watch is stopped. */
+  /** When the watch last ticked; Infinity while it is stopped. */
   #tickedAt = Infinity
   #ticksLeft = 0
   #recovery: Promise<void> | undefined

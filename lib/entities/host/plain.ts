@@ -1,4 +1,4 @@
-/** Copies, compares and freezes decoded values. Those of plain objects, arrays and primitives need no codec for it. */
+/** Copies, compares and freezes decoded values. Plain objects, arrays and primitives need no codec for that. */
 
 type Fields = Record<string, unknown>
 

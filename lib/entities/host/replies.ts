@@ -28,7 +28,7 @@ export function errorReply({ maxPayloadBytes, stacks }: HostParts, thrown: unkno
   return encodeRecord(record, (reduced) => EncodedValue.of([Answer.threw, reduced], maxPayloadBytes))
 }
 
-/** About the bytes of an outcome. */
+/** The approximate size of an outcome, in bytes. */
 export function sizeOf(outcome: Outcome): number {
   if (outcome instanceof EncodedValue) return outcome.bytes.length
   return typeof outcome === 'string' ? outcome.length : 0

@@ -27,7 +27,7 @@ export function answer({ store, shards, locate }: RequestParts, request: Request
   const memory = store instanceof MemoryStore ? store : undefined
   switch (request[0]) {
     case Ask.locate:
-      // other callers share the claim, so it must outlast this one
+      // Other callers share the claim, so it must not be aborted with this call.
       return outsideHandler(() => locate(checkShard(request[1]), request[2])).then((found) =>
         typeof found === 'object' ? found.ownership.token : found,
       )
@@ -37,7 +37,7 @@ export function answer({ store, shards, locate }: RequestParts, request: Request
       return shard?.ownership.token === token ? shard.listen(key, call) : undefined
     }
     case Ask.isFree:
-      // a host with a queue objects, also before it has reached that queue
+      // A host with a queue always answers no, even before it has reached its queue.
       return memory?.isFree(checkShard(request[1]), call.from, request[2]) ?? false
     case Ask.transfer: {
       const [, shard, token, at, total, states] = request
@@ -58,7 +58,7 @@ export function answer({ store, shards, locate }: RequestParts, request: Request
 }
 
 function answerCall(shard: Shard | undefined, request: CallRequest, call: Call): Outcome | Promise<Outcome> {
-  // by index, as a pattern for arrays would run an iterator for each call
+  // Destructures by index, because an array pattern would run an iterator for each call.
   const { 1: token, 2: key, 3: method, 4: chain } = request
   if (shard?.ownership.token !== token) return moved
   const { methods, name } = shard.host.definition

@@ -29,7 +29,7 @@ const strayRemedy =
 interface Commit {
   readonly events: Uint8Array[]
   bytes: number
-  /** Resolves to the failure, if there is one. */
+  /** Resolves when the write has ended: to its failure, or to undefined. */
   readonly done: Deferred<Reply | undefined>
 }
 
@@ -37,7 +37,7 @@ interface Commit {
  * The state of an open entity. It is kept encoded, and each turn decodes a copy. So neither a failed turn nor a kept
  * reference can change it, and it reads the same before and after a move.
  *
- * Turns go on while a write is under way, and share the next one. Results and events wait for the write of the state
+ * Turns go on while a write is under way, and share the next write. Results and events wait for the write of the state
  * that they have seen. A failed write fails them all, and the state is not used again.
  */
 export class State {
@@ -46,13 +46,13 @@ export class State {
   readonly entity: Entity = new EntityView(this)
   /** The turn whose code runs or awaits. */
   running: Turn | undefined
-  /** Whether it takes no further changes. */
+  /** Whether the state accepts no further changes. */
   isLost = false
   /** Why the signal has aborted. */
   ending: CloseReason | undefined
   readonly #instance: { lose(): void }
   #controller: AbortController | undefined
-  /** After the last turn; undefined for the initial state. */
+  /** The state after the last turn, which may not be stored yet; undefined for the initial state. */
   #latest: StoredState | undefined
   #bytes: Uint8Array
   #stored: Loaded
@@ -84,7 +84,7 @@ export class State {
     return this.#controller.signal
   }
 
-  /** False for the initial state. */
+  /** Whether the entity has a state other than the unstored initial state. */
   get exists(): boolean {
     return this.#latest !== undefined
   }
@@ -141,7 +141,7 @@ export class State {
   checkStrayCopy({ strayCopy }: Turn): void {
     if (strayCopy === undefined) return
     if (!strayCopy.isWritten && this.#isUnchanged(strayCopy.value)) {
-      // only a warning, because a timer may read the state
+      // This is only a warning, because the code may be a timer that just reads the state.
       if (!strayCopy.hasBlindSpot) return
       const { definition, warn } = this.home.host
       const what = `code outside the async context of a method of ${definition.name} got the state without its changes`
@@ -151,7 +151,9 @@ export class State {
     throw new TelepathineError('ERR_OPTION', `${what}, so the call fails: ${strayRemedy}`)
   }
 
-  /** Takes the changes and events of a turn, and begins to store them. Returns the failure if it refuses them. */
+  /**
+   * Takes the changes and events of a turn, and begins to store them. Returns the failure if the changes are refused.
+   */
   apply({ copy, initial, isKept = this.#latest?.isKept === true, events }: Turn): Reply | undefined {
     const { version } = this.home.host.definition
     const base = initial ?? this.#bytes
@@ -259,7 +261,10 @@ export class State {
     }
   }
 
-  /** Returns `known` if that has the same bytes. A copy has memory of its own, as a pooled one would hold its pool. */
+  /**
+   * Encodes a state. Returns `known` if the bytes are equal. Otherwise returns an unpooled copy, because a pooled
+   * Buffer would keep its whole pool in memory.
+   */
   #encode(value: unknown, known?: Uint8Array): Uint8Array {
     // a state that was stored under a higher limit stays readable
     const bytesMax = Math.max(this.home.host.settings.stateBytesMax, known?.length ?? 0)
@@ -316,7 +321,7 @@ class EntityView implements Entity {
   }
 
   emit(event: unknown): void {
-    // an event is sent as bytes, which take five more
+    // An event is sent as MessagePack bytes, whose header takes up to five more bytes.
     const bytes = ownBytes(encodeValue(event, Math.min(eventBytesMax, this.#state.home.host.maxPayloadBytes - 5)))
     const turn = this.#turn()
     if (turn === undefined) {

@@ -23,14 +23,14 @@ const pageKeys = 100
 const noState: Loaded = { revision: 0, state: undefined }
 
 /**
- * A shard that the engine lists as this host's. Once a later owner has loaded a state, this one cannot change it,
+ * A shard that the engine lists as this host's. Once a later owner has loaded a state, this owner cannot change it,
  * whatever it believes of its lease:
  *
  * - Loading rewrites the value of another owner, so a write with an earlier revision fails. It rewrites this owner's
  *   value only after a write of unknown outcome, which may still arrive.
- * - The value has its writer's token, so an earlier owner that loads late notices the later one.
- * - A key without a value has neither. So the first state is written over a placeholder, after a look at the shard's
- *   owner. A later owner either came before that look, or finds the placeholder.
+ * - The value has its writer's token, so an earlier owner that loads late notices the later owner.
+ * - A key without a value has neither a revision nor a token. So the first state is written over a placeholder, after a
+ *   look at the shard's owner. A later owner either came before that look, or finds the placeholder.
  */
 export class EngineOwnership implements Ownership {
   readonly token: number
@@ -42,7 +42,7 @@ export class EngineOwnership implements Ownership {
   #isEnded = false
   /** Keys whose last write may still arrive. Bounded by the states of the shard. */
   readonly #inDoubt = new Set<string>()
-  /** The write of the shard's mark, which all keys share that are listed until the next look at the list. */
+  /** The write of the shard's mark. All keys that are listed before the next `keptKeys` share this write. */
   #marked: Promise<void> | undefined
 
   constructor(parts: EngineParts, lease: Lease, shard: number, token: number, revision: number) {
@@ -99,7 +99,10 @@ export class EngineOwnership implements Ownership {
     return revision
   }
 
-  /** A key that is listed too late for this look rewrites the shard's mark afterwards, so that the mark stays. */
+  /**
+   * Lists the kept keys, and removes the shard's mark if there are none. A key that is listed concurrently rewrites the
+   * mark, so that the mark is not lost.
+   */
   async keptKeys(): Promise<string[]> {
     const { values, groups } = this.#parts
     const mark = await values.get(groups.keptShards, String(this.#shard))
@@ -136,7 +139,10 @@ export class EngineOwnership implements Ownership {
     }
   }
 
-  /** Writes or removes a state once there is room. A write that has outwaited its lease would only delay the next. */
+  /**
+   * Writes or removes a state once there is room. A write whose lease ended during the wait is dropped, as it would
+   * only delay later writes.
+   */
   async #write(key: string, expected: number, state: StoredState | undefined): Promise<number | undefined> {
     const { values, groups, writes } = this.#parts
     return writes.run('queue', key.length + (state?.bytes.length ?? 0), async () => {
@@ -179,7 +185,7 @@ export class EngineOwnership implements Ownership {
     }))
   }
 
-  /** Always writes, so that a removal that is still under way fails. */
+  /** Writes a mark even if it exists. The new revision makes a concurrent removal of the mark fail. */
   async #mark(group: string, key: string): Promise<void> {
     const { values } = this.#parts
     let revision = 0

@@ -29,7 +29,10 @@ export interface EngineStoreParts {
   readonly events: StoreEvents
 }
 
-/** Owners and states in the engine of a queue. A shard belongs to the lease that its value names, while that exists. */
+/**
+ * Owners and states in the engine of a queue. A shard belongs to the lease that its value names, while that lease
+ * exists.
+ */
 export class EngineStore implements Store {
   readonly #board: Switchboard
   readonly #parts: EngineParts
@@ -116,7 +119,10 @@ export class EngineStore implements Store {
     await lease?.remove()
   }
 
-  /** Goes on until the outcome is known: a shard that names this lease unnoticed would be lost to all hosts. */
+  /**
+   * Claims a shard, and retries until the outcome is known. If the write succeeded unnoticed, no host would serve the
+   * shard for as long as this lease lasts.
+   */
   async #take(lease: Lease, shard: number, expected: number, token: number): Promise<void> {
     const { clock, values, groups, events, failed } = this.#parts
     const key = String(shard)
@@ -142,7 +148,7 @@ export class EngineStore implements Store {
   async #holdLeases(): Promise<void> {
     const { clock, values, groups, events, failed } = this.#parts
     const { signal } = this.#ended
-    // a host of 1.2.0 revokes a lease in its own name, unless the lease forbids it
+    // A host of 1.2.0 with the same peer name would revoke this lease at once. `waitsForLease` prevents that.
     const value = (): LeaseValue => ({
       ...this.#own,
       waitsForLease: this.#own.waitsForLease || this.#others.hasNamesake,
@@ -175,7 +181,10 @@ export class EngineStore implements Store {
     }
   }
 
-  /** A copy of a folder has the same stored identity, but its own states. */
+  /**
+   * Reads or creates the queue's identity. The place is added, because a copied folder has the same stored identity but
+   * separate states.
+   */
   async #readIdentity(): Promise<string> {
     const { values, groups } = this.#parts
     for (;;) {

@@ -12,13 +12,13 @@ export function groupsOf(type: string) {
     identity: 'entities',
     /** By the id of a lease. */
     leases: `entities/${type}/leases`,
-    /** By shard. Never removed, so that tokens rise. */
+    /** The owner of each shard. Never removed, so that tokens keep rising. */
     owners: `entities/${type}/owners`,
-    /** By key. */
+    /** The state of each key. */
     states: `entities/${type}/states`,
-    /** By shard: marks at least those that have a key in `kept`. */
+    /** A mark for each shard that has a key in `kept`. Outdated marks may remain. */
     keptShards: `entities/${type}/kept`,
-    /** By key: marks at least the entities that are kept open. */
+    /** A mark for each key whose entity is kept open. Outdated marks may remain. */
     kept: (shard: number) => `entities/${type}/kept/${shard}`,
   } as const
 }

@@ -17,7 +17,7 @@ export interface LeaseParts {
 /**
  * A value that its holder rewrites again and again. Other hosts revoke it by removing it; see `other-leases.ts`.
  *
- * It is valid for a time from before the last renewal was sent, by the holder's own clock, so a late answer cannot
+ * The lease's time counts from before the last renewal was sent, by the holder's own clock, so a late answer cannot
  * prolong it. A lease that has ended never becomes valid again, and its id is not used again.
  */
 export class Lease {

@@ -17,7 +17,7 @@ const settleMs = 100
 const successorMs = 500
 /** The states of a shard are sent in parts of about this size. */
 const partBytesMax = 256 << 10
-/** The largest window for pieces; more would only wait. */
+/** Most bytes of states in transit. It equals the largest window for pieces, so more would only wait. */
 const sendingBytesMax = 1 << 20
 
 export interface MemoryStoreParts {
@@ -88,7 +88,7 @@ export class MemoryStore implements Store {
     return [...this.#shards].filter(([, ownership]) => hasKept(ownership)).map(([shard]) => shard)
   }
 
-  /** In the order of `compareKeys`. */
+  /** Lists the keys in this host's memory, in the order of `compareKeys`. */
   async keys(after: string, limit: number): Promise<string[]> {
     const first = after === '' ? 0 : shardOf(after)
     let keys: string[] = []

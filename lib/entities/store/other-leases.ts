@@ -28,12 +28,12 @@ export interface OtherLeasesParts {
 }
 
 /**
- * Revokes the leases of hosts that are gone: those that kept one revision for their whole time, and those whose own
- * port is closed. A revocation is a compare-and-set, so it fails if the holder has renewed meanwhile.
+ * Revokes the leases of hosts that are gone: leases that were not renewed in time, and leases whose holder's port is
+ * closed. A revocation is a compare-and-set, so it fails if the holder has renewed meanwhile.
  */
 export class OtherLeases {
   readonly #parts: OtherLeasesParts
-  /** By id. Bounded by the leases in the queue. */
+  /** The latest sighting of each lease, by id. Bounded by the leases in the queue. */
   readonly #sightings = new Map<string, Sighting>()
   /** Checks under way, which all shards of a lease share. */
   readonly #checks = new Map<string, Promise<string | undefined>>()
@@ -44,7 +44,7 @@ export class OtherLeases {
     this.#parts = parts
   }
 
-  /** Whether a process elsewhere has a lease in the name of this peer. It may have ended. */
+  /** Whether a process elsewhere has a lease in the name of this peer. That process may have ended. */
   get hasNamesake(): boolean {
     return [...this.#sightings.values()].some(({ lease }) => this.#isNamesake(lease))
   }
@@ -128,10 +128,11 @@ export class OtherLeases {
     const { board, own } = this.#parts
     const { peer, host, waitsForLease, site, incarnation } = sighting.lease
     if (waitsForLease || own.waitsForLease || host === own.host || this.#revoked.has(host)) return false
-    // this process has the holder's very socket now
+    // With the same name and site, this process now listens on the holder's socket, so the holder has ended.
     if (peer === own.peer) return site === own.site
     if (board.roster.isAlive(peer) || !this.#mayReach(sighting.lease)) return false
-    // the port of this name is the holder's if it listened on this stack, or was the member that this peer has known
+    // A refusal proves the holder's end only if the dial goes to its socket. So the holder must share this network
+    // stack, or be the member that this peer knows by that name.
     const isMember = incarnation === board.port.state.standing(peer)?.incarnation
     if (site !== stackOf(board.port) && (!isMember || dialsElsewhere(board.port, peer, site))) return false
     if (!sighting.isRefused && now - sighting.dialledAt >= dialMs) {

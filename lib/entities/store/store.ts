@@ -38,7 +38,10 @@ export interface Ownership {
    * @throws TelepathineError `ERR_OVERLOAD`, and nothing has changed
    */
   save(key: string, before: Loaded, state: StoredState | undefined): number | Promise<number | undefined>
-  /** At least the keys that are kept open. If there are none, the shard leaves {@link Store.keptShards}. */
+  /**
+   * The keys that are kept open, and perhaps outdated keys. If there are none, the shard leaves {@link
+   * Store.keptShards}.
+   */
   keptKeys(): Promise<string[]>
   /** Removes a key from {@link Ownership.keptKeys}. Only in a turn of an entity that is not kept. */
   unlist(key: string): Promise<void>
@@ -54,7 +57,7 @@ export interface Store {
    * the shard, if one is known. Never rejects.
    */
   claim(shard: number): Promise<string | undefined>
-  /** At least the shards with entities that are kept open. */
+  /** The shards with entities that are kept open, and perhaps shards that no longer have any. */
   keptShards(): Promise<number[]>
   /** The first stored keys behind `after`: all that the queue has, or those in this host's memory. */
   keys(after: string, limit: number): Promise<string[]>

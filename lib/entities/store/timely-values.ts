@@ -3,11 +3,11 @@ import type { Clock } from '../../common/time/clock.js'
 import { type EngineValues, isLeaseGroup } from '../../queue/engine.js'
 
 /**
- * Values whose calls reject when the engine has not answered the oldest one for `ms`. Like any call that rejects, they
+ * Values whose calls reject when the engine has not answered the oldest call for `ms`. Like any call that rejects, they
  * may still take effect.
  *
- * The wait behind earlier calls does not count. A slow engine would get each call again while it still has the first,
- * and would never catch up.
+ * The wait behind earlier calls does not count. Otherwise a slow engine would get retries of calls that it is still
+ * working on, and would never catch up.
  */
 export function timelyValues(values: EngineValues, clock: Clock, ms: number): Required<EngineValues> {
   const [ofLeases, ofOthers] = [limitOf(clock, ms), limitOf(clock, ms)]
@@ -22,7 +22,7 @@ export function timelyValues(values: EngineValues, clock: Clock, ms: number): Re
 }
 
 function limitOf(clock: Clock, ms: number): <T>(call: Promise<T>) => Promise<T> {
-  /** By serial, from `oldest` up to `next`. */
+  /** The unanswered calls by serial, from `oldest` up to `next`. */
   const unanswered = new Map<number, { readonly sentAt: number; readonly reject: (error: Error) => void }>()
   let [oldest, next, oldestSince] = [0, 0, 0]
   let isWatching = false

@@ -88,7 +88,7 @@ export class Agent {
     this.#publisher = new StatusPublisher(peer, this.#port, advert, () => this.#status)
     this.#unregister = this.#port.stops.add({
       refuse: () => {
-        // a mapper that a finishing action creates later would not find this agent
+        // The mapper is created now. If a finishing action created it after the advert ends, it would miss this agent.
         this.#mapper ??= new Mapper(peer)
         this.#publisher.stop()
       },
@@ -155,7 +155,7 @@ export class Agent {
     return this
   }
 
-  /** @internal Offers no route until `load` has succeeded. It may still have to connect, or to add security. */
+  /** @internal Offers no route until `load` has succeeded. The agent may still have to connect, or to add security. */
   async startUp(load: () => Promise<void>): Promise<void> {
     this.#isStarting = true
     await load()
@@ -242,14 +242,14 @@ export class Agent {
     const consumers = Array.from(this.#consumers.values(), (withdraw) => withdraw({ grace }))
     await Promise.all([this.#withdraw({ grace }), this.#inbox.stop(grace), this.#files.stop(grace), ...consumers])
     await this.#mapper?.stopWithin(endAt - clock.now())
-    // A push on its way must be refused: its mapper would take the end of the connection for a possible run.
+    // Waits to refuse pushes in transit. After a closed connection, their mappers could not know whether they ran.
     const { board } = partsOf(this.#work)
     if (this.#port.isRunning) await awaited(clock, board.callersRedirected())
     await this.#work.stop()
     this.#unregister()
   }
 
-  /** Not a generator: that would lose its slot with its call, while the action still runs. */
+  /** Serves a request. A generator here would free its slot when the call ends, although the action still runs. */
   async #serve(input: unknown, call: Call): Promise<unknown> {
     const request = decodeRequest(input)
     if (request === undefined) throw new TelepathineError('ERR_VALUE', 'not a request')
@@ -276,7 +276,7 @@ export class Agent {
     }
   }
 
-  /** An action that throws has run, too. */
+  /** Runs the action of a push. An action that throws counts as `done`, because it has run. */
   async #servePush(deliverable: Deliverable): Promise<PushOutcome> {
     const action = this.#isStarting ? undefined : this.#routes.find(deliverable.type)
     if (action === undefined) return 'ERR_NO_WORKER'

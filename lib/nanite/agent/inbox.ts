@@ -65,7 +65,7 @@ class AcceptedPush implements HandlerContext {
 /** What a {@link PushInbox} needs from its agent. */
 export interface InboxParts {
   readonly port: PeerPort
-  /** It serves the requests already. */
+  /** The dispatcher that already serves the agent's requests. */
   readonly work: Dispatcher
   readonly reporter: ErrorEvents
   /** Runs the action. Never rejects. */
@@ -80,7 +80,7 @@ export class PushInbox {
   readonly #parts: InboxParts
   readonly #board: Switchboard
   readonly #requests: LocalService
-  /** Bounded by the slots and their queue. */
+  /** The accepted pushes. Bounded by the slots and their queue. */
   readonly #pushes = new Set<AcceptedPush>()
   readonly #withdraw: Withdraw
   readonly #unobserve: () => void
@@ -92,7 +92,7 @@ export class PushInbox {
     this.#parts = parts
     this.#board = port.owned(Switchboard) as Switchboard
     this.#requests = this.#board.server.services.get(serviceName) as LocalService
-    // The slots of the requests are the limit.
+    // This service needs no limit of its own, because pushes take the slots of the requests.
     this.#withdraw = work.serve(pushServiceName, (input, call) => this.#accept(input, call), { concurrency: 1_000_000 })
     ;(this.#board.server.services.get(pushServiceName) as LocalService).isOfLayer = true
     this.#unobserve = port.observe({ started: () => (this.#isLeaving = false), stopping: () => this.abandon() })
@@ -116,7 +116,7 @@ export class PushInbox {
     return concurrency + queueMax
   }
 
-  /** Refuses further pushes. After `graceMs`, aborts those that run and returns those that wait to their mappers. */
+  /** Refuses further pushes. After `graceMs`, aborts running pushes and returns waiting pushes to their mappers. */
   async stop(graceMs: number): Promise<void> {
     const withdrawn = this.#withdraw({ grace: Infinity })
     const outcomes = Array.from(this.#pushes, ({ outcome }) => outcome)
@@ -181,7 +181,7 @@ export class PushInbox {
       this.#waitingBytes -= push.request.bytes.length
     }
     push.answer(outcome)
-    // a mapper that still waits sends a returned push again, or reports it
+    // A returned push is not reported here if its mapper still waits: the mapper resends or reports it.
     const isReturned = outcome === 'ERR_DRAINING' && !push.call.signal.aborted
     if (outcome !== 'done' && !isReturned) this.#report(push, outcome)
   }

@@ -9,7 +9,10 @@ import type { Candidate } from '../types.js'
 const checkMs = 1_000
 /** Delay of a ping that is tolerated, in ms. */
 const graceMs = 1_000
-/** An agent may block just before its ping. Its peer is declared dead within this time, and its silence counts anew. */
+/**
+ * Extra time for an agent that blocks just before its ping. Its peer is declared dead within this time, and the silence
+ * is then counted from the beginning of the block.
+ */
 const detectionMs = 5_000
 /** Most services and tags of an agent. An advert with more is ignored. */
 const servicesMax = 10_000
@@ -115,7 +118,7 @@ export class AgentRegistry implements AnnouncementHandlers {
   /** Available agents by route, sorted by name. */
   readonly #byService = new Map<string, KnownAgent[]>()
   readonly #live = new Set<string>()
-  /** Agents whose peers are declared dead, but may only compute. They get no requests, and have not timed out. */
+  /** Agents whose peers are declared dead, but may only be blocked. They get no requests, and have not timed out. */
   readonly #silent = new Set<KnownAgent>()
   #unsubscribe: () => void = () => undefined
   #cancelCheck: (() => void) | undefined
@@ -170,7 +173,8 @@ export class AgentRegistry implements AnnouncementHandlers {
     if (reason === 'left') return this.retracted(name, agentKey)
     this.#unlist(agent)
     agent.isAvailable = false
-    // However old its last ping is, its peer was heard until the silence began. Detection takes at least this long.
+    // The silence counts from the peer's last heartbeat, estimated by the shortest detection time. Counting from an old
+    // ping would time the agent out too early.
     const { heartbeatIntervalMs, acceptablePauseMs, suspicionMinMs } = this.#port.state.config
     agent.heard(this.#port.clock.now() - heartbeatIntervalMs - acceptablePauseMs - suspicionMinMs, agent.timestamp)
     this.#silent.add(agent)

@@ -107,7 +107,7 @@ export class Mapper {
     const { clock, random } = this.#port
     const failed = (order: Order, agent: string, failure: Failure): void => this.#fail(order, agent, failure)
     const work = new Dispatcher(peer, queue === undefined ? {} : { queue })
-    // The room of the agents bounds these calls.
+    // Pushes need no limit here, because the capacity of the agents bounds them.
     const pushes = new Dispatcher(peer, { maxPending: 10_000_000 })
     for (const each of [work, pushes]) partsOf(each).lifecycle.detach()
     this.#random = random.fork('nanite')
@@ -141,7 +141,7 @@ export class Mapper {
       },
     })
     this.#unregister = this.#port.stops.add({
-      // callbacks run outside handlers
+      // The callback of a pending request runs outside any handler, and may make further calls.
       needsCalls: () => this.#pending.size > 0,
       flush: () => (this.#pending.are('handed over') ? undefined : this.#pending.until('handed over', Infinity)),
       close: () => {

@@ -31,7 +31,7 @@ export function isValidAt({ validFrom, validTo }: X509Certificate, atMs: number,
   return atMs >= Date.parse(validFrom) - earlyMs && atMs <= Date.parse(validTo)
 }
 
-/** How many of the two roles in TLS a certificate allows. One without extended key usages allows both. */
+/** How many of the two roles in TLS a certificate allows. A certificate without extended key usages allows both. */
 export function tlsRolesOf(certificate: X509Certificate): number {
   const allowed = certificate.keyUsage as readonly string[] | undefined
   return tlsUsages.filter((usage) => allowed?.includes(usage) ?? true).length

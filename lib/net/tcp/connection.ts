@@ -157,7 +157,7 @@ export class Connection<Link = unknown> {
     else this.socket.destroy()
   }
 
-  /** The remote process may be blocked. Replacing or closing the connection would lose its next answers. */
+  /** Keeps a silent connection open, because the remote process may only be blocked. Closing would lose its answers. */
   excuseSilence(): void {
     this.unansweredMs = Math.min(this.unansweredMs, this.#limits.answerMs)
     this.#stalledMs = 0

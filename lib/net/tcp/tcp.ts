@@ -326,7 +326,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   #connect(link: PeerLink, { host, port }: Destination): void {
     const { maxFrameBytes, authenticator, limits, traffic } = this.#options
     const where = { host, port, lookup }
-    // The connection outlasts the request that needs it first.
+    // The connection outlasts the request that opens it, so it must not keep that request's async context.
     const socket = outsideRequest(() => (authenticator === undefined ? connect(where) : authenticator.dial(where)))
     socket.once('connect', () => socket.setNoDelay().setKeepAlive(true, limits.idleMs))
     const connection = new Connection<PeerLink>(socket, link.name, maxFrameBytes, limits, traffic, this)

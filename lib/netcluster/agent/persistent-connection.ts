@@ -193,7 +193,7 @@ export class PersistentConnection {
     this.#handlers.drained()
   }
 
-  /** Messages are never sent again: those in doubt may have been delivered. */
+  /** Reports frames instead of resending them, because an unacknowledged message may have been delivered. */
   #reportUndelivered(frames: readonly Uint8Array[]): void {
     if (frames.length > 0) this.#handlers.undelivered(frames)
   }

@@ -13,22 +13,25 @@ export function isSession(value: unknown): value is Session {
   return typeof id === 'string' && Number.isFinite(since)
 }
 
-/** A session of another server, and the count of its messages that are meant for this one. */
+/** A session of another server, and the count of its messages that are meant for this server. */
 export class RemoteServer {
   readonly session: Session
   #isWelcoming = false
-  /** Its messages that came before the welcome, arrived or were reported as missed; undefined while unknown. */
+  /**
+   * How many of the other server's messages predate its welcome, have arrived, or were reported as missed. Undefined
+   * while unknown.
+   */
   #counted: number | undefined
   readonly #isYounger: boolean
 
-  /** @param isYounger whether it started after this server */
+  /** @param isYounger whether the other server started after this server */
   constructor(session: Session, isYounger: boolean) {
     this.session = session
     this.#isYounger = isYounger
     if (this.#isYounger) this.#counted = 0
   }
 
-  /** Whether it has welcomed this server. */
+  /** Whether the other server has welcomed this server. */
   get isWelcoming(): boolean {
     return this.#isWelcoming
   }

@@ -91,8 +91,8 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   }
 
   /**
-   * Disconnects the agents once they have read their pending messages, after 5 s at most, and closes everything. The
-   * agents keep the messages that the server has not taken for the next one. `start` may be called again.
+   * Disconnects the agents once they have read their pending messages, after 5 s at most, and closes everything.
+   * Messages that this server has not taken stay with their agents, for the next server. `start` may be called again.
    */
   stop(): Promise<void> {
     return this.#enqueue(async () => {
@@ -174,7 +174,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     })
   }
 
-  /** Joins the network in `settings` if it is another one. Returns to the old network on an error. */
+  /** Joins the network in `settings` if it differs from the current network. Returns to the old network on an error. */
   async #changeNetwork(before: ServerSettings | undefined, settings: ServerSettings): Promise<void> {
     if (before !== undefined && networkOf(before) === networkOf(settings)) return
     await this.#network?.close()
@@ -188,7 +188,10 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     }
   }
 
-  /** A server that starts before its machine has an address is on loopback, where no other machine can reach it. */
+  /**
+   * Rejoins the network once the machine has an address. A server that started without an address listens on loopback,
+   * where no other machine can reach it.
+   */
   #awaitAddress(settings: ServerSettings): void {
     clearInterval(this.#addressCheck)
     if (!settings.connecttonet || settings.listen !== undefined) return

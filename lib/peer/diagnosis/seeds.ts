@@ -32,7 +32,9 @@ export class SeedCheck {
     this.#wasLeft = reason === 'left'
   }
 
-  /** The peer has found no cluster. The problem of silent seeds follows later, because they may just be starting. */
+  /**
+   * Logs that the peer has founded a cluster. Silent seeds become a problem only later, as they may just be starting.
+   */
   founded(unanswered: readonly string[]): void {
     const seeds = unanswered.length > 0 ? `no answer from ${firstFew(unanswered)}, which it keeps trying` : undefined
     this.#parts.problems.inform(`has founded a cluster: ${seeds ?? 'no peer holds an earlier state'}`)

@@ -57,18 +57,18 @@ export class Delivery {
       adopted: (handlers, peer, key, value, deadline) => {
         const decoded = state.decode(peer, value, stampBytes)
         if (decoded === undecodable) return
-        // The `believe` or `set` of one request can run the handlers of others.
+        // One request's `believe` or `set` can run other requests' handlers, which must not see its async context.
         outsideRequest(() => this.#call(handlers, key, [peer, decoded, key, state.unixTime(deadline)]))
       },
       failed: (error) => parts.announcer.report(error),
     })
   }
 
-  /** While the peer leaves, it reports only that others leave out its last writes. */
+  /** Delivers a batch. While the peer leaves, only notices about omitted entries are delivered. */
   notices(batch: readonly Notice[]): void {
     const { lifecycle, gossip, stamps } = this.#parts
     const all = this.#postponed.length > 0 && lifecycle.isRunning ? [...this.#postponed.splice(0), ...batch] : batch
-    /** Only a handler can change this, so it holds until the next delivery. */
+    /** Cached until the next delivery, because only a handler can add a listener or stop the peer during the batch. */
     let ignoresKeys: boolean | undefined
     for (const notice of all) {
       if (notice.kind === 'set' && (ignoresKeys ??= lifecycle.isRunning && this.#hasNoKeyHandler())) {

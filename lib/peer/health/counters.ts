@@ -45,7 +45,7 @@ export class Counters {
   }
 
   notices(batch: readonly Notice[]): void {
-    // Long runs of keys have one owner.
+    // Caches the look-up of the owner, because long runs of notices have the same owner.
     let owner: string | undefined
     let knownSince = Infinity
     for (const notice of batch) {

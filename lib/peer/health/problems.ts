@@ -67,7 +67,7 @@ export class Problems implements ReportSink {
   revision = 0
   /** How many problems of each kind have begun. */
   readonly begun = zeroes()
-  /** Sums of the reported losses, by thing and code. Bounded by both lists. */
+  /** Sums of the reported losses, by thing and code. Bounded by the numbers of things and codes. */
   readonly losses = new Map<string, { readonly what: string; readonly code: string; count: number }>()
   /** How many warnings were reported, by code. */
   readonly warnings = new Map<string, number>()
@@ -107,7 +107,7 @@ export class Problems implements ReportSink {
       this.losses.set(`${lost} ${code}`, sum)
     }
     const kind = lost === undefined ? 'warning' : lost === 'pushes' ? 'push' : 'loss'
-    // the subject of an error is its stack, which other peers must not get
+    // The code replaces the subject of an error, because that subject is a stack, which other peers must not see.
     this.#begin({ kind, subject: error === undefined ? subject : code, cause, remedy }, eventLastsMs)
   }
 
@@ -146,7 +146,7 @@ export class Problems implements ReportSink {
       this.#standing.delete(key)
       this.#counts[problem.kind as ProblemKind]--
       this.revision++
-      // time does not undo a loss or a mistake
+      // Losses and warnings get no line that says "over", because time does not undo them.
       if (problem.kind === 'loss' || problem.kind === 'warning') continue
       this.#log('info', `over, ${Math.round((now - beganAt) / 1_000)} s after it was reported: ${problem.cause}`)
     }

@@ -37,7 +37,7 @@ export class SeedRefusals {
   readonly #clock: Pick<Clock, 'now'>
   /** Seeds, without this peer's own address. */
   readonly #seeds: () => readonly string[]
-  /** By address. Bounded by the seeds. */
+  /** The latest refusal of each address. Bounded by the seeds. */
   readonly #refusals = new Map<string, { readonly refusal: SeedRefusal; lastAt: number }>()
   #startedAt = 0
 

@@ -11,7 +11,7 @@ type UpgradeCallback = (request: IncomingMessage) => boolean
  */
 export class Mount {
   readonly #server: Server
-  /** What clients of the server send their requests on: `connection`, or `secureConnection` with TLS. */
+  /** The server's event for a socket that carries requests: `connection`, or `secureConnection` with TLS. */
   readonly #connection: string
   readonly #emit: (name: string, ...values: unknown[]) => boolean
   readonly #taken: (response: ServerResponse) => void
@@ -47,7 +47,7 @@ export class Mount {
     const isOwn = this.#isBelow(request.url ?? '')
     if (name === 'upgrade') return this.#takeUpgrade(isOwn ? service : undefined, ...(values as Upgrade))
     if (!isOwn) return false
-    // Node.js has answered it already, unless the server has a listener for `checkContinue`.
+    // Node.js has already sent `100 Continue` before it emits `request`, so the service must not send it again.
     if (name === 'request') delete request.headers.expect
     this.#taken(response)
     service.handle(request, response)

@@ -8,11 +8,11 @@ const requestEvents = new Set(['request', 'checkContinue', 'checkExpectation'])
 /**
  * The open requests of a user's server, so that a stop can wait for them.
  *
- * It wraps `emit`, because frameworks remove and count listeners. It closes idle connections itself: Node.js takes one
- * for idle once `end()` was called, and would cut off a large answer.
+ * It wraps `emit`, because frameworks remove and count listeners. It closes idle connections itself: Node.js treats a
+ * connection as idle once `end()` was called, and would cut off a large answer.
  */
 export class ServerRequests {
-  /** The open responses on each connection of HTTP/1. An idle or upgraded one has none. */
+  /** The open responses on each connection of HTTP/1. An idle or upgraded connection has none. */
   readonly #responses = new Map<Socket, Set<ServerResponse>>()
   /** Responses of the peer's own routes, which a stop does not wait for. */
   readonly #ofPeer = new WeakSet<ServerResponse>()
@@ -49,11 +49,11 @@ export class ServerRequests {
     this.#isClosing = false
   }
 
-  /** Closes the idle and upgraded connections, and each other one after its last response. */
+  /** Closes the idle and upgraded connections, and every other connection after its last response. */
   close(): void {
     this.#isClosing = true
     for (const responses of this.#responses.values()) announceClose([...responses].at(-1))
-    // requests that have arrived are read first, and other layers send their last packets
+    // Waits two turns, so that requests that have arrived are read, and other layers can send their last packets.
     setImmediate(() =>
       setImmediate(() => {
         for (const socket of this.#responses.keys()) this.#closeIfIdle(socket)
@@ -107,7 +107,7 @@ export class ServerRequests {
   }
 }
 
-/** Such a response never ends, and its client reconnects by itself. So it counts as an upgraded connection. */
+/** A response to an `EventSource` never ends, and its client reconnects. So a stop does not wait for it. */
 function isOfEventSource(method: string | undefined, { accept }: IncomingHttpHeaders): boolean {
   return method === 'GET' && accept === 'text/event-stream'
 }

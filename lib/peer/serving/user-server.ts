@@ -113,7 +113,10 @@ export class UserServer implements PortServer {
     return new TelepathineError('ERR_OPTION', `${rule}: add cluster.worker.id to it`, { cause: error })
   }
 
-  /** The steps for a stop of a peer. A later peer may have the server by then, so a stopped one leaves it alone. */
+  /**
+   * The steps for a stop of a peer. A later peer may have the server by then, so a stopped peer leaves the server
+   * alone.
+   */
   stopSteps(port: PeerPort): StopSteps {
     const server = this.#server as HTTPServer
     const requests = this.#requests

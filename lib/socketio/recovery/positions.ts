@@ -14,8 +14,9 @@ export interface Gap {
 }
 
 /**
- * The number of a packet that is addressed to sockets of its sender. Its loss is no gap for other servers, which get it
- * only because any socket may join the room of another. Release 1.2.0 delivers it if it lies between 0 and 1.
+ * The number given to a packet that is addressed to sockets of its sender. Its loss is no gap for other servers, which
+ * get it only because any socket may join the room of another. Release 1.2.0 delivers a packet whose number lies
+ * between 0 and 1.
  */
 export const uncounted = 0.5
 

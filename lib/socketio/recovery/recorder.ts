@@ -86,7 +86,7 @@ export class Recorder {
     }
     const served: string[] = []
     for (const session of sessions) {
-      // a session that has moved here since has got an uncounted packet from its sender
+      // A session that has moved here already got an uncounted packet from its sender, and must not get it twice.
       if (number === uncounted ? opts.rooms.has(session.sid) : session.hasHandled(uid, number)) served.push(session.sid)
       else add(session)
     }
@@ -142,8 +142,8 @@ export class Recorder {
     const apply = (session: ClientSession): void => {
       if (!session.needs(uid, number, at)) return
       this.#sessions.delete(session)
-      // Only a new connection shows a client that it has missed packets. A server that was alone at first is no reason,
-      // unless it has promised a recovered client all packets.
+      // Only a new connection shows a client that it has missed packets. A gap at the first contact with a sender
+      // disconnects only recovered clients, which were promised all packets.
       const socket = this.#adapter.nsp.sockets.get(session.sid)
       if (socket === undefined || (isFirstContact && !socket.recovered)) return
       closed++
