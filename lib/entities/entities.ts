@@ -70,7 +70,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     }
     const engine = settings.isHost ? board.durable?.engine : undefined
     const values = engine && need(engine, 'values', 'a host of entities')
-    // without a queue a state moves as part of a call
+    // Without a queue, a state moves to its next host inside a call, so it must fit the payload limit.
     if (values === undefined)
       settings.stateBytesMax = Math.min(settings.stateBytesMax, parts.settings.maxPayloadBytes >> 2)
     // `Calls` applies `maxPending` itself, so that searches, listeners and hand-overs are never refused for that limit.

@@ -20,7 +20,10 @@ export interface Entity<State = unknown, Event = unknown> {
   state: State
   /** Aborts when the entity closes, or when this peer may have lost it. */
   readonly signal: AbortSignal
-  /** With a queue, higher than that of each earlier owner. Let other systems refuse a lower one than they have seen. */
+  /**
+   * A fencing token. With a queue, it is higher than the token of each earlier owner. Let other systems refuse a token
+   * that is lower than any they have seen.
+   */
   readonly token: number
   /** The call that the running method serves; undefined in other code. */
   readonly call: EntityCall | undefined

@@ -65,7 +65,7 @@ export type Notice =
       readonly peer: string
       readonly event: string
       readonly value: Uint8Array
-      /** Its number among the events of its sender. */
+      /** The event's number among the events of its sender. */
       readonly sequence?: number
     }
   | { readonly kind: 'missed'; readonly peer: string; readonly count: number }

@@ -45,7 +45,7 @@ const incarnationSpread = 4_096
 /** The leave message stays in the own log this long, like the other membership messages. */
 const leaveEntryMs = 60_000
 
-/** What a new incarnation does with the events of the one before. */
+/** What a new incarnation does with the events of the previous incarnation. */
 type EventPolicy = 'keep events' | 'drop events'
 
 /**

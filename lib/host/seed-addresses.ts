@@ -18,7 +18,7 @@ export type SeedFunction = () => readonly string[] | PromiseLike<readonly string
 /** The addresses to join a cluster through, in canonical form. */
 export class SeedAddresses {
   readonly #addresses = new Set<string>()
-  /** Those that the peer was made with. */
+  /** The seeds that were passed to the peer's constructor. */
   readonly #given = new Set<string>()
   readonly #mapped: ReturnType<typeof addressLookup>
   #function: SeedFunction | undefined

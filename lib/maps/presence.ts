@@ -21,7 +21,7 @@ export interface PresenceEntry<M = unknown> {
 export interface PresenceEvents<M = unknown> {
   /** An entry appeared under a name. */
   join: [name: string, entry: PresenceEntry<M>]
-  /** It is gone: its function was called, or its peer left, failed or cannot be reached. */
+  /** An entry is gone: its function was called, or its peer left, failed or cannot be reached. */
   leave: [name: string, entry: PresenceEntry<M>]
 }
 
@@ -169,7 +169,7 @@ export interface TrackedParts {
 interface PeerEntries extends Stay {
   /** '' is this peer. */
   readonly peer: string
-  /** By stored key. */
+  /** The entries, by stored key. */
   readonly entries: Map<string, PresenceEntry>
   /** Cancels the return of the entries from an earlier stay. */
   cancelReturn?: () => void

@@ -65,7 +65,7 @@ interface Offer {
   readonly bytes: number
   readonly destination: string
   readonly meta: unknown
-  /** Only of a file that not all users may read. */
+  /** The file's permissions, set only if not all users may read the file. */
   readonly mode: number | undefined
 }
 
@@ -141,7 +141,7 @@ export class FileExchange {
       async (offer, call) => {
         const { id, bytes, destination, meta, mode } = this.#checkOffer(offer)
         const data = await this.#read(id, bytes, call)
-        // After the end of its call, a file could replace a later one.
+        // A file whose call has ended is not written, because it could replace a file that was sent later.
         const mayReplace = async (): Promise<boolean> => !call.signal.aborted
         await (await folder)?.write(destination, data, Date.now(), { mode, mayReplace })
         call.signal.throwIfAborted()

@@ -41,11 +41,11 @@ import { encodeValue } from '../common/codec/values.js'
 /** The checked options, for the protocol and for the parts around it. */
 export interface Settings {
   readonly gossip: GossipConfig
-  /** Without the stamp that keys carry. */
+  /** The largest value, without the stamp that keys carry. */
   readonly maxValueBytes: number
   readonly address: string
   readonly bind: string
-  /** With `address: 'auto'`. That word then stands in `address`, and by default in `bind`. */
+  /** True with `address: 'auto'`. That word then stands in `address`, and by default in `bind`. */
   readonly findsAddress: boolean
   readonly addressMap: Readonly<Record<string, string>>
   readonly security: Security | undefined

@@ -34,7 +34,10 @@ export interface PeerObserver {
   notices?(batch: readonly Notice[]): void
   /** A frame arrived that does not belong to the gossip protocol. The observer owns `bytes`. */
   frame?(bytes: Uint8Array, from: string): void
-  /** The first byte of the frames for this observer alone. Without it, the observer gets those that no other claims. */
+  /**
+   * The first byte of the frames for this observer alone. Without it, the observer gets the frames that no other
+   * observer claims.
+   */
   readonly frameByte?: number
   /** A connection to or from a peer is ready. Frames on their way over an earlier one may be lost. */
   linkUp?(peer: string): void
@@ -226,7 +229,7 @@ export class PeerPort {
    * adverts.
    */
   observe(observer: PeerObserver): () => void {
-    // the user's handlers remain the last
+    // The user's handlers stay last, so that they find every layer up to date.
     this.#observers = [...this.#observers.slice(0, -1), observer, this.#parts.user]
     if (this.#isRunning) {
       observer.started?.()

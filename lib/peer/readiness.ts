@@ -21,13 +21,13 @@ export class Readiness<T> {
     this.#deferred.reject(error)
   }
 
-  /** For an error that was reported elsewhere: an unobserved promise causes no warning. */
+  /** Rejects without causing an unhandled rejection, for an error that was reported elsewhere. */
   rejectQuietly(error: unknown): void {
     this.promise.catch(() => undefined)
     this.reject(error)
   }
 
-  /** This one, or a new one if it is settled. */
+  /** Returns this object, or a new object if the promise is settled. */
   renewed(): Readiness<T> {
     return this.#settled ? new Readiness() : this
   }

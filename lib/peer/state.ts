@@ -10,9 +10,9 @@ import { decodeValue } from '../common/codec/values.js'
 
 /** A key's value, decoded. */
 export interface Held {
-  /** Undefined if it is larger than requested, or cannot be decoded. */
+  /** Undefined if the value is larger than requested, or cannot be decoded. */
   readonly value: unknown
-  /** Its encoded length. */
+  /** The encoded length of the value. */
   readonly bytes: number
   readonly version: number
   /** Unix time in milliseconds; undefined: never. */
@@ -71,7 +71,7 @@ export class ClusterState {
     return this.#parts.gossip.peer(peer)
   }
 
-  /** The same with all measurements of the protocol. */
+  /** Like `standing`, with all measurements of the protocol. */
   detail(peer: string): PeerView | undefined {
     const { gossip, clock } = this.#parts
     return gossip.peer(peer, clock.now())
@@ -135,7 +135,7 @@ export class ClusterState {
     return { value: decoded, bytes, version: counted, expiresAt: this.unixTime(deadline) }
   }
 
-  /** Decodes a value from `start` on. One that cannot be decoded is reported as rejected. */
+  /** Decodes a value from `start` on. A value that cannot be decoded is reported as rejected. */
   decode(peer: string, bytes: BorrowedBytes, start: number): unknown {
     try {
       return decodeValue(bytes, start)

@@ -30,7 +30,7 @@ export interface PeerInfo {
   readonly port: number
   /** Rises with every start of the peer. */
   readonly incarnation: number
-  /** Its option `metadata`; undefined if not set. */
+  /** The peer's option `metadata`; undefined if not set. */
   readonly metadata: unknown
 }
 

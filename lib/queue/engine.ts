@@ -49,7 +49,9 @@ export type AddResult = 'stored' | 'dropped' | 'known' | { readonly unknown: str
 /** `bytes`: the job's record, if the engine is certain that no copy of the job is left. */
 export type DiscardResult = { readonly kind: 'missing' } | { readonly kind: 'discarded'; readonly bytes?: Uint8Array }
 
-/** The jobs that must succeed before another one begins. One that is unknown when that is stored counts as done. */
+/**
+ * The jobs that must succeed before a job begins. A predecessor that is unknown when the job is stored counts as done.
+ */
 export interface Predecessors {
   readonly tokens: readonly string[]
   /** When the job is delivered although it still waits, as it has expired; unix milliseconds. */
@@ -83,7 +85,7 @@ export interface Delivery {
    * from a broken connection. Always false if the engine can.
    */
   readonly isDoubtful: boolean
-  /** Whether it has used a start of its service's rate limit. */
+  /** Whether the delivery has used a start of its service's rate limit. */
   readonly isPaced?: boolean
 }
 
@@ -106,7 +108,7 @@ export interface ListedJob {
   readonly dueAt: number | undefined
   /** Attempts that were begun; only of waiting and delayed jobs. */
   readonly attempts?: number
-  /** Only of dead letters. */
+  /** The outcome, which only dead letters have. */
   readonly outcome?: Uint8Array
 }
 
@@ -174,9 +176,12 @@ export interface EngineLocks {
 
 /** The records that have changed since a mark. */
 export interface RecordChanges {
-  /** For the next call. Only the engine that made it can read it. */
+  /** The mark to pass to the next call. Only the engine that made it can read it. */
   readonly mark: string
-  /** Includes removed records, and MAY include unchanged ones. Undefined if any record may have changed. */
+  /**
+   * The names of changed and removed records. The list MAY include unchanged records. Undefined if any record may have
+   * changed.
+   */
   readonly names: readonly string[] | undefined
 }
 

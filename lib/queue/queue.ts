@@ -206,7 +206,7 @@ export async function openStored(url: string | DatabasePool, settings: EngineSet
   if (isPool(url)) return new Queue(poolUrl(url), await openPostgres(url, settings))
   const found = typeof url === 'string' ? engines.find(({ scheme }) => scheme.test(url)) : undefined
   if (typeof url !== 'string' || found === undefined) {
-    // a URL with a mistake may have a password anywhere behind its scheme
+    // The error shows only the scheme, because a malformed URL may have a password anywhere after it.
     const given = typeof url === 'string' && /[@=]/.test(url) ? `${/^[\w+.-]*:\/\//.exec(url)?.[0] ?? ''}…` : url
     const urls = 'file:<folder>, nats://<host>, amqp://<host>, memory:, postgres://<host>/<database>, or a Pool of pg'
     throw refuse('queue url', given, urls)

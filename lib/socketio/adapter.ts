@@ -23,7 +23,7 @@ import { type StoppableServer, stopStepsOf } from './stop-steps.js'
 interface Packet {
   readonly type: number
   readonly data: readonly unknown[]
-  /** Of the acknowledgement that one client is to send. */
+  /** The id of the acknowledgement that one client is to send. */
   readonly id?: number
 }
 
@@ -34,7 +34,7 @@ type Broadcast = [
   rooms: readonly string[],
   except: readonly string[],
   flags: BroadcastFlags,
-  /** Only of packets that can be recovered. */
+  /** The packet's number, which only recoverable packets have. */
   number: number | undefined,
 ]
 
@@ -127,7 +127,7 @@ export class TelepathineAdapter extends ClusterAdapter {
   override disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
     // a shutdown that cleans up after `io.close()` must not disconnect the whole cluster
     if (opts.rooms.size === 0 && this.#hub.isClosed(this.#server)) return Promise.resolve()
-    // nor one after `peer.stop()`, if the peer starts again
+    // The same holds for a clean-up after `peer.stop()`, whose message would go out if the peer starts again.
     const isOwn = opts.rooms.size === 0 && this.#hub.isStopped
     this.#publish(MessageType.DISCONNECT_SOCKETS, isOwn ? localOnly(opts) : opts, { close })
     return super.disconnectSockets(localOnly(opts), close)

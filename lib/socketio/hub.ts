@@ -45,8 +45,8 @@ interface Group {
 }
 
 /**
- * Connects the Socket.IO servers of one peer with those of others. Each peer advertises that it has some, and sends the
- * list of them and all further messages over its connections to those peers alone.
+ * Connects the Socket.IO servers of one peer with those of others. Each peer advertises that it has servers, and sends
+ * the list of them and all further messages over its connections to those peers alone.
  */
 export class AdapterHub implements PeerObserver {
   readonly frameByte = magic
@@ -250,7 +250,7 @@ export class AdapterHub implements PeerObserver {
       const peer = 'peer' in notice ? this.#remotes.get(notice.peer) : undefined
       if (peer === undefined) continue
       if (notice.kind === 'peer:new') {
-        // whether the new incarnation has servers, its advert shows
+        // The old incarnation is forgotten. If the new incarnation has servers, its advert adds the peer again.
         if (notice.incarnation > peer.incarnation) this.#forget(peer)
       } else if (notice.kind === 'peer:start') this.#returned(peer)
       else if (notice.kind === 'peer:stop') this.#stopped(peer, notice.reason === 'left')
@@ -279,7 +279,7 @@ export class AdapterHub implements PeerObserver {
     if (head === undefined) return this.#port.rejected(from, 'not a frame of Socket.IO servers')
     const peer = this.#greet(from, head.sender)
     this.#renew(peer, head.sender)
-    // from or for an earlier incarnation
+    // Ignores a frame from or for an earlier incarnation.
     if (head.sender !== peer.incarnation || (head.receiver !== 0 && head.receiver !== this.#port.incarnation)) return
     peer.acknowledged(head, frame)
     this.#startIfClosed(peer)

@@ -19,7 +19,7 @@ export interface Response {
   readonly sockets?: readonly { readonly id: string; readonly rooms: readonly string[] }[]
   readonly packet?: unknown
   readonly clientCount?: number
-  /** Of {@link failedResponse}. */
+  /** Why the request failed; set only in a {@link failedResponse}. */
   readonly reason?: string
 }
 
@@ -38,7 +38,7 @@ interface OpenRequest {
   readonly request: Request
   /** The servers that got the request and are still there. */
   readonly servers: Set<string>
-  /** Those that have not responded. */
+  /** The servers that have not responded. */
   readonly missing: Set<string>
   readonly responses: Response[]
   readonly cancelTimeout: () => void

@@ -278,8 +278,9 @@ export class Dispatcher<S extends Schema = Unchecked> {
   }
 
   /**
-   * Has the jobs of a name wait until {@link Dispatcher.resume}. All peers begin no more of them within five seconds;
-   * those that run go on. Workers of release 1.0.0 ignore this.
+   * Makes the jobs of a name wait until {@link Dispatcher.resume}. When the promise resolves, no worker takes another
+   * job of that name. Running jobs go on, and a job that was taken just before may still begin. Workers of release
+   * 1.1.0 learn of a pause within five seconds, and workers of 1.0.0 ignore it.
    *
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_KEY`; `ERR_OPTION`, also with RabbitMQ
    */
@@ -289,7 +290,8 @@ export class Dispatcher<S extends Schema = Unchecked> {
 
   /**
    * Sets how many jobs of a name may begin in a second, over all workers; Infinity removes the limit. The jobs are
-   * spread evenly. All peers learn of it within five seconds. Workers of release 1.0.0 ignore it.
+   * spread evenly. The limit applies to all jobs that are taken after the promise resolves. Workers of release 1.1.0
+   * learn of a limit within five seconds, and workers of 1.0.0 ignore it.
    *
    * @throws as {@link Dispatcher.pause}
    */
@@ -311,7 +313,8 @@ export class Dispatcher<S extends Schema = Unchecked> {
   }
 
   /**
-   * Lists the jobs of a name in one state, in pages. Only a queue in a folder has lists of others than those that run.
+   * Lists the jobs of a name in one state, in pages. States other than `running` need a queue in a folder or on
+   * PostgreSQL.
    *
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_KEY`, `ERR_OPTION`
    */
@@ -468,7 +471,7 @@ export class Dispatcher<S extends Schema = Unchecked> {
     return this.#board.status
   }
 
-  /** As above; undefined for the default. */
+  /** Sets the function that measures this peer's load; undefined restores the default. */
   set status(status: (() => unknown) | undefined) {
     if (status !== undefined && typeof status !== 'function') {
       throw refuse('status', status, 'a function')

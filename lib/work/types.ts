@@ -350,7 +350,7 @@ export interface ScheduleInfo<E = ResultError> {
   readonly overlap: 'allow' | 'skip'
   /** See {@link ScheduleOptions.expiresAfter}; undefined if its jobs do not expire. */
   readonly expiresAfter: number | undefined
-  /** Whether it issues no jobs until it is resumed. */
+  /** Whether the schedule issues no jobs until it is resumed. */
   readonly isPaused: boolean
   /** The next time; undefined after the last, and while it is paused. */
   readonly nextAt: number | undefined

@@ -219,7 +219,7 @@ function settings(address: PeerAddress, folder: string, options: PeerOptions): T
     ...(metadata !== undefined && { metadata }),
     http: {
       private: options.private ?? false,
-      // no other code of this process publishes them
+      // No other code in this process publishes the process's metrics.
       processMetrics: true,
       legacy: legacy ?? false,
       ...(token !== undefined && { token }),

@@ -137,7 +137,8 @@ class Preparation {
   }
 
   #error({ name, message, cause }: Error, depth: number): unknown {
-    // readers look the name up in a plain object, and convert the message to a string
+    // Decoders look the name up in a plain object, so a name such as `constructor` is replaced. They also convert the
+    // message to a string.
     const text = textOf(name)
     return Object.assign(Object.create(Error.prototype) as Error, {
       name: this.#at('name', text in Object.prototype ? 'Error' : text, depth + 2),
@@ -171,7 +172,7 @@ class Preparation {
   #array(array: readonly unknown[], depth: number): readonly unknown[] {
     this.#checkDepth(depth)
     this.#count(1)
-    // a sparse array takes no memory, however long it is
+    // The length is checked first, because a huge sparse array takes no memory but would block this loop.
     this.#checkBytes(this.#bytes + array.length)
     let result = array as unknown[]
     for (let i = 0; i < array.length; i++) {

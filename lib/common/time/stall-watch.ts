@@ -31,7 +31,7 @@ export class StallWatch {
     this.#schedule()
   }
 
-  /** Also ends the recovery. */
+  /** Stops the watch, and releases the senders that wait for a recovery. */
   stop(): void {
     this.#cancelTimer?.()
     this.#tickedAt = Infinity

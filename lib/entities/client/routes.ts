@@ -53,7 +53,7 @@ export class Routes {
   readonly #type: string
   readonly #placement: Placement
   readonly #routes: (Route | undefined)[] = Array.from({ length: 2 * shardCount }, () => undefined)
-  /** By lane, while its search goes on. */
+  /** The calls that wait for a route, by lane, while the search for that lane runs. */
   readonly #waiters = new Map<number, Set<Waiter>>()
   readonly #deadlines: Deadlines<Waiter>
   /** Functions that end the pauses of searches. */

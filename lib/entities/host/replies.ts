@@ -15,7 +15,7 @@ export const noResult = EncodedValue.of(undefined, Infinity)
 export function resultReply({ maxPayloadBytes }: HostParts, result: unknown): Outcome {
   if (typeof result === 'number' || typeof result === 'boolean' || result === null) return result
   if (result === undefined) return noResult
-  // a string cannot change, and a character has at most three bytes
+  // A string cannot change, so it needs no encoded copy if it is sure to fit the limit.
   if (typeof result === 'string' && 3 * result.length + 5 <= maxPayloadBytes) return result
   return EncodedValue.of(typeof result === 'object' ? [Answer.result, result] : result, maxPayloadBytes)
 }

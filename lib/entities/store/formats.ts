@@ -10,7 +10,7 @@ export function groupsOf(type: string) {
   return {
     /** One value for all types, which tells this queue from others. */
     identity: 'entities',
-    /** By the id of a lease. */
+    /** The leases, by id. */
     leases: `entities/${type}/leases`,
     /** The owner of each shard. Never removed, so that tokens keep rising. */
     owners: `entities/${type}/owners`,
@@ -25,7 +25,7 @@ export function groupsOf(type: string) {
 
 export interface LeaseValue {
   readonly peer: string
-  /** The same for all leases of one start of a host. */
+  /** The id of the host, which all leases from one start of that host share. */
   readonly host: string
   readonly leaseMs: number
   readonly waitsForLease: boolean

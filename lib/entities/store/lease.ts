@@ -63,7 +63,7 @@ export class Lease {
   async remove(): Promise<void> {
     const { values, group, failed } = this.#parts
     try {
-      // a renewal may be under way
+      // Retries, because a concurrent renewal may change the revision.
       for (let found; (found = await values.get(group, this.id)) !== undefined;) {
         if ((await values.replace(group, this.id, found.revision, undefined)) !== undefined) return
       }
@@ -77,7 +77,7 @@ export class Lease {
     const intervalMs = this.#leaseMs / renewalsPerLease
     let isInDoubt = false
     while (this.isValid()) {
-      // at the same moments for all types, whose renewals then share a commit
+      // Renewals of all entity types are aligned to the same moments, so that they share a commit.
       await sleep(clock, isInDoubt ? intervalMs / 10 : intervalMs - (clock.now() % intervalMs), this.#ended.signal)
       if (!this.isValid()) break
       try {

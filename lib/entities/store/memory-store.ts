@@ -35,7 +35,7 @@ export interface MemoryStoreParts {
 interface Arrival {
   /** The sender and its token. */
   readonly id: string
-  /** Undefined once it is complete. */
+  /** The states that have arrived so far; undefined once the transfer is complete. */
   states: MovedState[] | undefined
 }
 

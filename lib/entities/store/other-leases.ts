@@ -11,7 +11,7 @@ const revokedMax = 1_000
 interface Sighting {
   readonly lease: LeaseValue
   readonly revision: number
-  /** After the revision was first read, on the own clock. */
+  /** When the first read of this revision returned, on this host's clock. */
   readonly seenAt: number
   /** Whether the holder's port has refused a connection since. */
   isRefused: boolean

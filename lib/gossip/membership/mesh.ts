@@ -112,7 +112,7 @@ export class Mesh {
     return this.#roster.size
   }
 
-  /** In no particular order. The order changes when a member is forgotten. */
+  /** All members, in no particular order. The order changes when a member is forgotten. */
   members(): readonly Member[] {
     return this.#roster.all()
   }
@@ -330,7 +330,7 @@ export class Mesh {
     return [...this.#recent.keys()]
   }
 
-  /** The same without this peer, and without the members that digests leave out. */
+  /** Like `recentlyChanged`, but without this peer and the members that digests leave out. */
   othersRecentlyChanged(now: number): Member[] {
     return this.recentlyChanged(now).filter((member) => member !== this.self && this.isShared(member, now))
   }
@@ -370,7 +370,7 @@ export class Mesh {
   readonly #counts = (member: Member, now: number): boolean =>
     this.isShared(member, now) && this.#roster.named(member.name) === member
 
-  /** Whether it has `maxPeers` members, and so may lack the logs of others. */
+  /** Whether the list has `maxPeers` members, so that this peer may lack the logs of further peers. */
   get isFull(): boolean {
     return this.#roster.size > this.#config.maxPeers
   }
@@ -401,7 +401,7 @@ export class Mesh {
    */
   #remove(member: Member, now: number): void {
     if (member.introduced && member.space !== undefined) {
-      // also those whose lifetime has just ended: their expiry will not be reported any more
+      // Keys that have just expired are included, because their expiry will no longer be reported.
       this.#effects.notifyDeleted(member.name, member.space.walkKeys(-Infinity))
     }
     this.#leaveRings(member)

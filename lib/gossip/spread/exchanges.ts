@@ -40,7 +40,7 @@ interface Delta {
   readonly wants: readonly number[]
 }
 
-/** Positions on the ring between which a digest lists all logs. Equal ones mean the whole ring. */
+/** Positions on the ring between which a digest lists all logs. Equal positions mean the whole ring. */
 interface Range {
   readonly from: number
   readonly until: number

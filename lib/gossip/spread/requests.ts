@@ -55,7 +55,7 @@ export class Requests {
   /** Regular exchanges, repairs, and exchanges of both kinds without an answer. */
   readonly counts = { regular: 0, pulled: 0, unanswered: 0 }
   readonly #parts: Parts
-  /** By token, the oldest first. At most `exchangesMax`. */
+  /** The open requests by token, the oldest first. At most `exchangesMax`. */
   readonly #open = new Map<number, OpenRequest>()
   #nextToken = 1
   #failedRepairs = 0

@@ -30,7 +30,7 @@ interface Transfer {
   queuedBytes: number
   /** The first log is being sent. */
   readonly needs: LogTransfer[]
-  /** Whether its next batch waits in the slices. */
+  /** Whether the transfer's next batch waits in the slices. */
   isScheduled: boolean
 }
 
@@ -44,7 +44,7 @@ export class Transfers {
   readonly #outbox: Outbox
   readonly #sections: Sections
   readonly #writer = new Writer()
-  /** By name of the partner. At most `transfersMax`. */
+  /** The running transfers, by name of the partner. At most `transfersMax`. */
   readonly #transfers = new Map<string, Transfer>()
   readonly #slices = new Slices()
   #now = 0

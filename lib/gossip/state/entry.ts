@@ -88,7 +88,7 @@ export interface ValueChunk {
   readonly buffer: ArrayBufferLike
   used: number
   live: number
-  /** Whether its values end with a proof; see `lib/gossip/signing/log-signature.ts`. */
+  /** Whether the chunk's values end with a proof; see `lib/gossip/signing/log-signature.ts`. */
   readonly signed: boolean
 }
 
@@ -97,7 +97,7 @@ export class Entry {
   key: string
   version: number
   kind: Kind
-  /** Whether it was replaced before it was signed. */
+  /** Whether the entry was replaced before it was signed. */
   gone = false
   /** Number among all events of the owner; 0 if it is not an event. */
   sequence = 0

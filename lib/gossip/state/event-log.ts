@@ -16,7 +16,7 @@ const dropped = 0xff
 const blockBytesMin = 128
 /** A block is copied if its events count for less than this part of its memory, so that `maxEventBytes` bounds that. */
 const sparseShare = 3 / 4
-/** It is also copied if fewer of its events are in force. */
+/** A block is also copied if less than this share of its events is in force. */
 const inForceShare = 1 / 4
 
 /** Consecutive events. */
@@ -72,7 +72,7 @@ export class EventLog {
     this.#add(block, entry, offset, end - start)
   }
 
-  /** The same with a value in a received message. The log can keep the memory of the message instead of a copy. */
+  /** Like `append`, for a value in a received message. The log can keep the memory of the message instead of a copy. */
   appendReceived(entry: Entry, message: Uint8Array, start: number, end: number): void {
     if (message.length < thresholds.sharedBytesMin || this.#signed) return this.append(entry, message, start, end)
     let block = this.#blocks[this.#blocks.length - 1]

@@ -12,7 +12,7 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
 const slotsMin = 16
 /** About the memory of a row without its key, here and in the owner's columns. */
 const rowBytes = 32
-/** In place of the hash of a deleted row. No key has this hash. */
+/** Stands in for the hash of a deleted row. No key has this hash. */
 const deleted = 0
 
 /** Writing so many adjacent slots costs less than rehashing one row. */
@@ -25,7 +25,7 @@ const urgentSteps = 4
 
 /** Has columns by the rows of an index, and follows its compactions. */
 export interface RowOwner {
-  /** A row has a lower number now. That one was deleted. */
+  /** Moves a row to the lower number `to`, whose former row was deleted. */
   moveRow(from: number, to: number): void
   /** Frees the memory of the rows from `count` on. */
   truncateRows(count: number): void
@@ -58,7 +58,7 @@ export class KeyIndex {
   #slots = new Uint32Array(slotsMin)
   /**
    * The slots that a rehash fills, how many of them it has prepared, and the row that it has reached. Searches use the
-   * old ones until it ends.
+   * old slots until the rehash ends.
    */
   #rehash: { readonly slots: Uint32Array<ArrayBuffer>; prepared: number; reached: number } | undefined
   #numbering = new Numbering()
@@ -151,7 +151,7 @@ export class KeyIndex {
     return (this.#keyRow = this.#append())
   }
 
-  /** The same for a key in the encoding of `writeText`. */
+  /** Finds or adds a key that is given in the encoding of `writeText`, and returns its row. */
   addBytes(source: BorrowedBytes, start: number, end: number): number {
     const row = this.#findBytes(source, start, end)
     return row < 0 ? this.#append() : row

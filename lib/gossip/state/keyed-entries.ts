@@ -157,7 +157,10 @@ export class KeyedEntries implements TimerOwner {
     if (this.#owner.signature === undefined) this.replaceValue(entry, noBytes)
   }
 
-  /** If the tombstones exceed their budget, collects a quarter of it early. Copies that lack those must resync. */
+  /**
+   * If the tombstones exceed their budget, collects a quarter of that budget early. Copies that lack the collected
+   * tombstones must resync.
+   */
   collectExcess(now: number): void {
     if (this.tombstoneBytes <= this.#limits.maxStateBytes) return
     if (this.#collection === undefined) this.#expiry.slices.add((this.#collection = this.#collectOldest(now)))
@@ -174,7 +177,7 @@ export class KeyedEntries implements TimerOwner {
     this.#collection = undefined
   }
 
-  /** The entries may change meanwhile. Those from before a resync are the oldest. */
+  /** Yields all entries, oldest first, beginning with entries from before a resync. Entries may change meanwhile. */
   *#oldestFirst(): Iterable<Entry> {
     yield* this.unconfirmed()
     for (let entry = this.after(0)(); entry !== undefined; entry = this.after(entry.version)()) yield entry

@@ -23,7 +23,9 @@ import { omissionOf, Omissions } from './omissions.js'
 import type { EntryLimits, Omission, OmissionCause, Receiver } from './omissions.js'
 import { Resync, type LogPosition } from './resync.js'
 
-/** Least room of a copy for the records of shared tables. Those beyond it come by a repair of the tables. */
+/**
+ * Least room of a copy for the records of shared tables. Records that do not fit arrive through a repair of the tables.
+ */
 const sharedBytesMin = 128 << 20
 
 /** A new entry can take two steps later: it expires, and its tombstone is collected. */
@@ -104,7 +106,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
   #omissions: Omissions | undefined
   /** The records of shared tables up to this version have been dropped. */
   #sharedFrom = 0
-  /** Those up to this version are being dropped. */
+  /** The records of shared tables up to this version are being dropped. */
   #sharedUntil = 0
   /** Later events have not been sent, so `maxEventBytes` drops none of them. */
   protected sentVersion = Infinity
@@ -206,7 +208,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     return this.store(before, kind, key, value, deadline, now)
   }
 
-  /** The same in place of the entry `before`, whose end is not reported. */
+  /** Stores an own entry in place of the entry `before`, whose end is not reported. */
   protected store(
     before: Entry | undefined,
     kind: Kind,
@@ -216,7 +218,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     now: number,
   ): Entry {
     this.#hasBeenComplete = true
-    // So the first record of a table causes no search through all earlier keys.
+    // Marks where the records of tables begin, so that dropping them does not search all earlier keys.
     if (this.sharedBytes === 0) this.#sharedFrom = this.maxVersion
     const version = this.maxVersion + 1
     this.maxVersion = version

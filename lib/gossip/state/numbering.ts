@@ -7,9 +7,9 @@ import { Column } from './columns.js'
 export class Numbering {
   /** The compaction has passed the former numbers below this one. */
   reached = 0
-  /** Number of rows that it has kept. They are the first ones now. */
+  /** The number of rows that the compaction has kept. They are now the first rows. */
   count = 0
-  /** Set when it has ended. */
+  /** The next numbering, set when the compaction has ended. */
   next: Numbering | undefined
   /** The former number of each kept row. */
   #formers: Column | undefined

@@ -130,7 +130,7 @@ export class RowLog {
     this.#rows.truncate(this.#length)
   }
 
-  /** For the `check` of the owner, which gets each entry. Returns the number of positions. */
+  /** Asserts the log's invariants, and passes each entry to the owner's `check`. Returns the number of positions. */
   check(size: number, each: (row: number, position: number) => void): number {
     const start = this.#start.position
     let count = 0

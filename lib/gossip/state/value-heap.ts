@@ -26,7 +26,7 @@ export const valueHeadBytes = 8
  */
 export class ValueHeap {
   readonly #signed: boolean
-  /** By number. No chunk has the number 0. */
+  /** The chunks, by number. No chunk has the number 0. */
   readonly #chunks: (ValueChunk | undefined)[] = [undefined, undefined]
   readonly #freeNumbers = [1]
   /** Number of the chunk that takes new values. */
@@ -97,7 +97,7 @@ export class ValueHeap {
     this.#places.truncate(2 * count)
   }
 
-  /** For the `check` of the owner, which numbers the rows with `index`. */
+  /** Asserts the heap's invariants, as a part of the owner's `check`. `index` numbers the rows. */
   check(index: Pick<KeyIndex, 'rowCount' | 'has'>): number {
     const liveBytes = this.#chunks.map(() => 0)
     for (let row = 0; row < index.rowCount; row++) {

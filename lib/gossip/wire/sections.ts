@@ -29,9 +29,9 @@ export interface SectionOutcome {
   /** Highest version that the sender knows. */
   readonly latest: number
   readonly reached: number
-  /** It contained new entries. */
+  /** Whether the section contained new entries. */
   readonly advanced: boolean
-  /** It made the member known. */
+  /** Whether the section made the member known. */
   readonly introduced: boolean
   /** Only the owner of the log can send the missing entries. */
   readonly onlyOwner?: true

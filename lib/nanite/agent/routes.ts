@@ -18,7 +18,7 @@ const indexMethod = 'index'
 
 /** The registered actors of an agent, and their routes. */
 export class Routes {
-  /** By prefix. */
+  /** The actions of each actor, by the actor's prefix. */
   readonly #actors = new Map<string, ReadonlyMap<string, Action>>()
 
   /** All routes, in the order of registration. */

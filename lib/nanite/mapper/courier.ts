@@ -39,11 +39,11 @@ interface Delivery {
   agent: string
   /** Whether the order has one agent, so that another can replace it. */
   readonly isSole: boolean
-  /** Agents that refused it or were lost. Full ones count only if the order does not wait for room. */
+  /** Agents that refused the order or were lost. Full agents count only if the order does not wait for room. */
   readonly tried: Set<string>
   busyCount: number
   lastFailure?: Failure | undefined
-  /** Its lane in the backlog; empty if the order does not wait for room. */
+  /** The delivery's lane in the backlog; empty if the order does not wait for room. */
   lane: string
   cancelTimer?: () => void
 }

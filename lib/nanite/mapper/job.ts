@@ -22,7 +22,7 @@ export type IntermediateHandler =
 
 /** An agent without an answer, and the reason: a code such as `ERR_TIMEOUT` or `ERR_PEER_LOST`. */
 export interface MissingAgent {
-  /** Its identity; empty if no agent was found. */
+  /** The agent's identity; empty if no agent was found. */
   readonly agent: string
   /** An error code. */
   readonly reason: string

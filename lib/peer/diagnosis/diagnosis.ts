@@ -18,7 +18,9 @@ export interface DiagnosisParts extends CheckParts {
 
 /** Interval of the checks. */
 const checkMs = 1_000
-/** So long without a check or a heartbeat shows a stall of about two seconds: other peers then suspect this one. */
+/**
+ * This long without a check or heartbeat means a stall of about two seconds, after which other peers suspect this peer.
+ */
 const stallMsMin = 2_500
 /** After a stall, the datagrams that waited in the socket are read within this time. */
 const backlogMs = 2_000
@@ -76,7 +78,7 @@ export class Diagnosis {
     this.#checks = undefined
     problems.isWatching = false
     problems.clear()
-    // the own log outlasts a stop
+    // Publishes the empty list, because the own log outlasts a stop and would show old problems after a restart.
     this.#publish()
     this.#reported.clear()
   }
@@ -129,7 +131,7 @@ export class Diagnosis {
     const { clock, pulse } = this.#parts
     const now = clock.now()
     this.#checkedAt = now
-    // A check that came a little early or late does not move the next: the checks count their intervals.
+    // Checks keep a fixed rhythm even if one runs a little early or late, because they measure time in intervals.
     this.#dueAt = (Math.abs(now - this.#dueAt) < checkMs / 2 ? this.#dueAt : now) + checkMs
     this.#cancel = pulse.after(this.#dueAt - now, () => this.#check())
   }
@@ -141,7 +143,7 @@ export class Diagnosis {
     const checks = this.#checks
     this.#arm()
     if (stillMs >= stallMsMin) {
-      // the other checks would blame the network for what has not been read yet
+      // The other checks are skipped: they would blame the network for input that this process has not read yet.
       this.#stalled(stillMs, now)
     } else {
       checks?.seeds.check(checkMs)
@@ -159,13 +161,13 @@ export class Diagnosis {
 
   #stalled(stillMs: number, now: number): void {
     const { problems } = this.#parts
-    // on average it began halfway between two heartbeats
+    // On average, the stall began halfway between two heartbeats.
     const seconds = Math.round((stillMs - checkMs / 4) / 1_000)
     this.#wokeAt = now
     problems.postpone(stillMs)
     problems.report({
       kind: 'stall',
-      // a much longer stall gets a line of its own
+      // The subject names the order of magnitude, so that a much longer stall is reported as a new problem.
       subject: `from ${4 ** Math.floor(Math.log2(seconds) / 2)} s`,
       cause: `this process stood still for about ${seconds} s`,
       remedy: 'look for synchronous code, a CPU limit, swapping or a paused machine',

@@ -50,7 +50,7 @@ export class SeedCheck {
     const silent = this.#live.size > 0 || this.#wasLeft ? [] : this.#silent()
     this.#aloneMs = silent.length === 0 ? 0 : this.#aloneMs + passedMs
     const { seeds, key, cluster, tcp, address } = problems.counts
-    // these name the cause more exactly
+    // A problem of one of these other kinds names the cause more exactly, so the silent seeds are not reported too.
     if (this.#aloneMs < patienceMs || (seeds === 0 && key + cluster + tcp + address > 0)) return
     problems.report(
       {

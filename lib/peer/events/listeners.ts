@@ -68,7 +68,7 @@ export class ListenerBranch {
     if (this.#hasWildcard()) return true
     let branch = this.#children?.get(family)
     if (name === undefined) return branch !== undefined
-    // no `split`: this runs for each key, and most end at their first segment
+    // Avoids `split`, because this runs for each key, and most look-ups end at the first segment.
     for (let from = 0; branch;) {
       if (from > name.length || branch.#hasWildcard()) return true
       const colon = name.indexOf(':', from)

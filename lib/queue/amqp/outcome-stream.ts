@@ -71,7 +71,7 @@ export class OutcomeStream {
 
   async outcome(token: string): Promise<Uint8Array | undefined> {
     return this.#broker.persist(async (connection) => {
-      // even if an outcome is known, as it may have been revoked or replaced
+      // Catches up even if an outcome is cached, because that outcome may have been revoked or replaced.
       await this.#catchUp(connection)
       return this.#cache.get(token)
     })

@@ -173,7 +173,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   }
 
   async join(): Promise<void> {
-    // not needed: the operating system reports dead processes, and more reliably than membership
+    // Nothing to publish: the operating system reports dead processes, more reliably than membership does.
   }
 
   async add(job: NewJob): Promise<AddResult> {
@@ -226,7 +226,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     let listeners = this.#watches.get(token)
     if (listeners === undefined) this.#watches.set(token, (listeners = new Set()))
     listeners.add(listener)
-    // most callers wait for a job as soon as it is stored
+    // A job that was just stored has no outcome yet. Skipping that read helps most callers, which wait at once.
     const known = this.#newTokens.has(token) ? undefined : await this.outcome(token)
     if (known !== undefined) listener(known)
     return () => {
@@ -253,7 +253,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   }
 
   async #cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
-    // outside the transaction, as it may take long
+    // The due time is searched outside the transaction, because a long search would block all writers.
     const due = this.#read(() => this.#ledger.dueOf(token))
     return this.#writer.write((ledger, now, notices) => {
       const bytes = ledger.cancel(token, due, outcome, now + this.#keepMs)
@@ -312,7 +312,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   }
 
   lost(): void {
-    // as in join
+    // Nothing to do: the operating system reports dead processes.
   }
 
   close(): Promise<void> {
@@ -414,7 +414,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   async #reclaim(process: string): Promise<void> {
     if (this.#closed !== undefined) return
     try {
-      // it may have been killed between a commit and its notices
+      // The process may have been killed between a commit and its notices, so any change may have been missed.
       this.#lookForAll()
       if (!this.#read(() => this.#ledger.processes()).includes(process)) return await this.#locks.checkOrphans()
       await this.#writer.write((ledger, now, notices) => {

@@ -462,14 +462,14 @@ export class Ledger {
 
   // ---- transactions
 
-  /** Begins a transaction: drops what a failed one has left in memory, and removes expired outcomes. */
+  /** Begins a transaction: drops what a failed transaction has left in memory, and removes expired outcomes. */
   begin(now: number): void {
     this.#seq = undefined
     this.queued.clear()
     this.#counts.begin()
     this.#held.begin()
     this.#waits.begin()
-    // last, as it changes entries
+    // Expiries come last, because removing them changes entries of the other tables.
     this.#expiries.begin(now)
   }
 
@@ -541,7 +541,7 @@ export class Ledger {
   }
 
   #removeOutcome(token: string): void {
-    // a worker of an earlier release has not passed the outcome on
+    // The waiters get the outcome before it is removed, because a worker of an earlier release does not pass it on.
     const known = this.#waits.isUsed ? this.#row(token) : undefined
     if (known !== undefined && isOutcome(known)) this.#conclude(token, known[0])
     this.#table.remove(['job', token])

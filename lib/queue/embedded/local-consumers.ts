@@ -34,7 +34,7 @@ interface LocalConsumer {
 interface LocalDelivery extends Delivery {
   readonly held: HeldJob
   consumer: LocalConsumer
-  /** Whether it no longer counts against the consumer, as its settlement is committed or being committed. */
+  /** Whether the job no longer counts against the consumer, as its settlement is committed or being committed. */
   isFree: boolean
   isPaced: boolean
 }
@@ -60,7 +60,7 @@ export class LocalConsumers {
   readonly cancelListeners = new Set<CancelListener>()
   readonly #parts: LocalConsumersParts
   readonly #consumers = new Set<LocalConsumer>()
-  /** By {@link noticedName}. */
+  /** The consumers, by the {@link noticedName} of their service. */
   readonly #byName = new Map<string, Set<LocalConsumer>>()
   /** Consumers that look again when the timer ends, after an error or because a rule holds their jobs back. */
   readonly #postponed = new Set<LocalConsumer>()
@@ -93,7 +93,7 @@ export class LocalConsumers {
     const named = this.#byName.get(name) ?? new Set()
     this.#byName.set(name, named.add(consumer))
     this.#consumers.add(consumer)
-    // what a stopped consumer still holds leaves less room for this one
+    // The new consumer takes over a stopped consumer's jobs, or the two together could exceed the concurrency.
     for (const delivery of this.#held.values()) {
       if (delivery.service !== service || !delivery.consumer.isStopped) continue
       delivery.consumer = consumer
@@ -136,9 +136,9 @@ export class LocalConsumers {
     this.#look(service === undefined ? this.#consumers : (this.#byName.get(noticedName(service)) ?? []))
   }
 
-  /** Also attends to delayed jobs, whatever their service. */
+  /** Looks for jobs for these consumers, and for due delayed jobs of any service. */
   #look(consumers: Iterable<LocalConsumer>): void {
-    // the others look when their take has ended, or a job is settled
+    // A consumer that cannot take jobs now looks again when its take ends, or when one of its jobs is settled.
     const takers = [...consumers].filter(mayTake)
     const any = takers[0] ?? this.#anyTaker()
     if (any === undefined) return
@@ -197,7 +197,7 @@ export class LocalConsumers {
     const perSecond = limits.get(service)
     if (paused.has(service)) return Infinity
     if (perSecond === undefined) return now
-    // further jobs would all begin at once, when there are slots again
+    // A rate-limited consumer with a parked job takes no more, or all would begin at once when slots free up.
     for (const parked of this.#parked) if (parked.consumer === consumer) return Infinity
     return pace.dueAt(lastStartOf(this.#parts.records.get(rateName(service))), perSecond, now)
   }
@@ -206,7 +206,7 @@ export class LocalConsumers {
     consumer.isTaking = true
     consumer.isTakeDue = consumer.isTakeStale = false
     let isPaced = false
-    // last, so that jobs which are settled in the same transaction make room for new ones
+    // The take runs last in its transaction, so that jobs settled in that transaction make room for new jobs.
     const taken = await this.#parts.writer
       .writeLast((ledger, now) => {
         ledger.promoteDue(now)

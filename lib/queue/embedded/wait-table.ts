@@ -16,11 +16,11 @@ const version = 1
 
 /** A job with predecessors. Times are unix milliseconds. */
 export interface Wait {
-  /** Of the job, as its token may be used again. */
+  /** The job's sequence number, which distinguishes it from a later job with the same token. */
   readonly seq: number
   readonly expiresAt: number
   readonly since: number
-  /** Its place among the delayed jobs while it waits for its predecessors. */
+  /** The job's place among the delayed jobs while it waits for its predecessors. */
   readonly due: number
   /** The first predecessor that has failed for good; empty if none. */
   readonly failed: string
@@ -99,7 +99,7 @@ export class WaitTable {
     return failed ? { failed } : readiness
   }
 
-  /** Stores the final outcome of a job with those that wait for it. Returns those that need not wait any longer. */
+  /** Passes a job's final outcome to the jobs that wait for it. Returns the jobs whose wait has ended. */
   conclude(predecessor: string, isDone: boolean): string[] {
     return this.waitersOf(predecessor).filter((token) => {
       this.#pass(token, predecessor, isDone)

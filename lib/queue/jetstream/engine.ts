@@ -91,7 +91,7 @@ const reconnectOptions = {
 /** How often a keyed job is published while the job in its place keeps changing. */
 const triesMax = 100
 const pieceBytes = 256 << 10
-/** On the outcome of a job that was cancelled or discarded. */
+/** The headers on the outcome of a job that was cancelled or discarded. */
 const finalHeaders = { Final: '1' }
 
 /**
@@ -271,7 +271,7 @@ export class JetStreamEngine implements Engine {
   }
 
   async #has(token: string): Promise<boolean> {
-    // in this order, as a job's outcome is stored before the job is removed
+    // The job is read first. Its outcome is stored before the job is removed, so this order cannot miss both.
     return (await this.#unfinished(token)) !== undefined || (await this.outcome(token)) !== undefined
   }
 
@@ -280,9 +280,9 @@ export class JetStreamEngine implements Engine {
     // they are stored, so an outcome that the lookup below does not find arrives here later.
     const subscription = this.#nc.subscribe(this.#messages.subject('told', token, '*'), {
       callback: (_, { data, subject }) => {
-        // a dead letter has its service there, whose encoded name is never this word
+        // A dead letter's subject ends with its service, whose encoded name is never `done`.
         if (subject.endsWith('.done')) return listener(data)
-        // a cancellation may have come first
+        // A final outcome takes precedence over the dead letter, because a cancellation may have come first.
         this.#finalOutcome(token).then(
           (known) => listener(known?.data ?? decodeDeadLetter(data)?.outcome),
           () => {
@@ -320,15 +320,15 @@ export class JetStreamEngine implements Engine {
     const service = message.subject.split('.').at(-2) as string
     const subject = ['job', service, token]
     const [copy, known] = await Promise.all([this.#messages.last('jobs', ...subject), this.#finalOutcome(token)])
-    // it was cancelled or discarded, by a process that did not get to remove it
+    // The job was cancelled or discarded by a process that ended before it removed the dead letter.
     if (known?.headers.has('Final')) return this.#messages.remove('dead', message.seq).then(() => false)
-    // the buried job itself, if its acknowledgement was lost: it has no attempts left
+    // After a lost acknowledgement the buried job is still in the stream. It has no attempts left, so it is removed.
     const isBuried = copy !== undefined && copy.seq <= Number(message.headers.get('Job'))
     if (isBuried) await this.#messages.remove('jobs', copy.seq)
-    // a doubtful delivery of the revived job would be taken for done
+    // The old outcome is removed, or a doubtful delivery of the revived job would count as done.
     if (known !== undefined) await this.#messages.remove('outcomes', known.seq)
     await this.#messages.publish(subject, letter.job, { Revived: String(message.seq) }, { lastSubjectSequence: 0 })
-    // false if the job was buried again meanwhile, which replaced the dead letter
+    // This removes nothing if the job was buried again meanwhile, because that replaced the dead letter.
     await this.#messages.remove('dead', message.seq)
     return true
   }
@@ -346,14 +346,14 @@ export class JetStreamEngine implements Engine {
     if (job === undefined) return undefined
     const isOpen = (await this.outcome(token)) === undefined
     if (isOpen) await this.#messages.publish(['outcome', token], outcome, finalHeaders, noneBefore)
-    // the first outcome counts. It may be that of an earlier try, which did not get to the rest
+    // The first outcome counts. It may come from an earlier try of this call, which failed before the steps below.
     const known = await this.#finalOutcome(token)
     if (known?.headers.has('Final') !== true) return undefined
     this.#messages.send(this.#messages.subject('cancelled'), `${token} ${job.seq}`)
     await this.#waits.passFailure({ token, bytes: job.data })
     await this.#messages.remove('jobs', job.seq)
     this.#deliveries.purgeHops(job.seq)
-    // its worker may have buried it just before
+    // The job's worker may have made it a dead letter just before the cancellation.
     const letter = await this.#messages.last('dead', 'dead', '*', token)
     if (letter !== undefined) await this.#messages.remove('dead', letter.seq)
     return isOpen ? job.data : undefined
@@ -439,7 +439,7 @@ export class JetStreamEngine implements Engine {
     await lastBeforeStart
   }
 
-  /** After a reconnect, the server may be another one, or have lost its memory. */
+  /** Follows reconnects, after which the connection may lead to another server, or to a server that lost its state. */
   async #watchConnection(): Promise<void> {
     for await (const { type } of this.#nc.status()) {
       if (type === 'disconnect') this.#deliveries.disconnected()

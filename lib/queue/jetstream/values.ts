@@ -136,6 +136,6 @@ function valueOf({ seq, data }: CurrentMessage): EngineValue | undefined {
   if (data[0] !== version) {
     throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine stored this value; upgrade this process')
   }
-  // a copy, as the whole buffer of the connection would be sent to the peer's thread
+  // The value is copied, because a view would send the connection's whole buffer to the peer's thread.
   return data[1] === 1 ? undefined : { revision: seq, bytes: new Uint8Array(data.subarray(headBytes)) }
 }

@@ -68,7 +68,9 @@ export class StreamWaits {
     return { readiness: await this.#check(id, links), wasWaiting: links.length > 0 }
   }
 
-  /** If a job has failed for good, stores that with those that wait for it, and removes its own links. */
+  /**
+   * If a job has failed for good, records the failure for the jobs that wait for it, and removes the job's own links.
+   */
   async passFailure(job: Waiter): Promise<void> {
     const { messages } = this.#parts
     const id = idOf(job)
@@ -88,7 +90,7 @@ export class StreamWaits {
     const tokens = links.filter((link) => link !== 'failed')
     for (let at = 0; at < tokens.length; at += requestsMax) {
       const found = await Promise.all(tokens.slice(at, at + requestsMax).map((token) => this.#look(token, id)))
-      // later failures are passed on meanwhile, and dead letters stay
+      // The check may stop at an open predecessor: other failures are passed on anyway, and dead letters stay stored.
       const first = found.find((each) => typeof each === 'object') ?? found.find((each) => each === 'waits')
       if (first !== undefined) return first
     }

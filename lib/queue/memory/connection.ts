@@ -122,7 +122,7 @@ export class MemoryConnection implements EmbeddedHost {
   #withFaults(engine: EmbeddedEngine): Engine {
     const { clock, random, faults } = this.#parts
     type Call<A extends unknown[], R> = (...args: A) => Promise<R>
-    /** For a call that begins something which only its result can end. */
+    /** Wraps a call that begins something which only its result can end. It fails only before its effect. */
     const begins =
       <A extends unknown[], R>(call: Call<A, R>): Call<A, R> =>
       async (...args) => {
@@ -130,7 +130,7 @@ export class MemoryConnection implements EmbeddedHost {
         this.#failWith(faults().failures)
         return call.apply(engine, args)
       }
-    /** Its transaction takes the time. */
+    /** Wraps a write, which may fail before or after its effect. Its transaction adds the delay. */
     const writes =
       <A extends unknown[], R>(call: Call<A, R>): Call<A, R> =>
       async (...args) => {

@@ -16,7 +16,7 @@ interface Consumer {
   readonly service: Hex
   readonly concurrency: number
   readonly deliver: (delivery: Delivery) => void
-  /** Its jobs, and those that a stopped consumer of its service still holds. */
+  /** The consumer's jobs, and the jobs that a stopped consumer of the same service still holds. */
   readonly held: Set<HeldJob>
   /**
    * Parked jobs that have used a start of a rate limit. If more were taken, all would begin at once when slots free up.

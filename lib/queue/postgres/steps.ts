@@ -91,7 +91,7 @@ export class Steps {
 
   async #run(): Promise<void> {
     do {
-      // the callers that the last step has answered may have more work
+      // Waits a turn, so that callers that the last step has answered can add their next work to this step.
       await new Promise((resolve) => setImmediate(resolve))
     } while ((await this.#step()) && ((this.#isDue && !this.#isClosed) || this.parts.some(({ isDue }) => isDue)))
     this.#running = undefined

@@ -179,7 +179,7 @@ export class Client {
     if (call === 'malformed') return false
     if (call === undefined) return true
     const why = frame[at] as Refusal
-    // calls that wait for the worker of their key do not show how busy the others are
+    // Calls with a key are not counted: they insist on one worker, and so say nothing about the load of the others.
     if (call.lane === undefined) this.#budget.answered(why === Refusal.busy)
     if (why === Refusal.lost) this.#attemptFailed(call, { kind: 'lost' })
     else this.#attemptFailed(call, { kind: 'refused', why, retryAfterMs: readU32(frame, at + replyHeadBytes) })
@@ -344,7 +344,7 @@ export class Client {
 
   /**
    * A worker that took this peer for dead has dropped its calls, and this peer may see no lost connection. Without a
-   * deadline, such a call would never end. The worker refuses those that it does not know.
+   * deadline, such a call would never end. The worker refuses the calls that it does not know.
    */
   #verifyEndless(): void {
     this.#cancelVerify = undefined
@@ -642,7 +642,7 @@ export class Client {
   }
 
   #fail(call: OutgoingCall, error: TelepathineError): void {
-    // a refusal of the last attempt says nothing about an earlier one whose worker was lost
+    // A lost earlier attempt may have run, even if the last attempt was refused.
     if (call.losses > 0 && error instanceof CallError) Object.assign(error, { maybeExecuted: true })
     const { trace, sink } = call.spec
     this.#settle(call, error.code)

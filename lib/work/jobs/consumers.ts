@@ -229,7 +229,7 @@ export class Consumers {
     const waiting = [...consumer.waiting]
     consumer.waiting.clear()
     for (const [, leave] of waiting) leave()
-    // a pause may keep the engine from ending the consumer
+    // A pause between retries could keep the engine from ending the consumer.
     this.#parts.store.endPauses()
     return waiting.map(([delivery]) => delivery)
   }
@@ -284,7 +284,7 @@ export class Consumers {
     await settle()
   }
 
-  /** Runs the job if those that it waits for are done. */
+  /** Runs the job if its predecessors are done. */
   async #admitAfter(consumer: Consumer, delivery: Delivery, job: JobRecord, tokens: readonly string[]): Promise<void> {
     const { claims, store, settlement } = this.#parts
     const control = need(store.engine, 'control', 'after')
@@ -296,7 +296,7 @@ export class Consumers {
         if (consumer.waiting.delete(delivery)) claims.release(delivery.token)
         throw error
       })
-    // it was cancelled or given back meanwhile
+    // The job may have been cancelled or given back while its predecessors were read.
     if (!consumer.waiting.delete(delivery)) return
     if (readiness === 'ready') return this.#enter(consumer, delivery, job)
     claims.release(delivery.token)
@@ -307,7 +307,7 @@ export class Consumers {
   /** Runs the job in the next free slot. */
   #enter(consumer: Consumer, delivery: Delivery, job: JobRecord): void {
     let hasBegun = false
-    // a paced job is due now: behind all direct calls, the rate would depend on their number
+    // A rate-limited job is urgent. If it waited behind all direct calls, its rate would depend on their number.
     const leave = this.#parts.runner.enterJob(consumer.service, delivery.isPaced === true, () => {
       hasBegun = true
       consumer.waiting.delete(delivery)

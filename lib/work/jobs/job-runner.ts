@@ -40,7 +40,7 @@ export class JobRunner {
     const { store, settlement } = this.#parts
     const { delivery, job } = call
     if (parking !== undefined && !(await this.#unpark(call, parking))) return async () => undefined
-    // it may have waited for a slot
+    // The job may have expired while it waited for a slot.
     if (isExpired(job, this.#parts.port.clock)) return () => settlement.expired(delivery, job)
     let value: unknown
     try {

@@ -2,7 +2,7 @@
 import { createHash, randomFillSync } from 'node:crypto'
 import type { Random } from '../../common/pure/random.js'
 
-/** In the order of their character codes, so that encoded times sort like the times. */
+/** The digits are in the order of their character codes, so that encoded times sort like the times. */
 const digits = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
 const timeDigits = 8
 /** 96 random bits in each token. */

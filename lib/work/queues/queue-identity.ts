@@ -37,7 +37,7 @@ export class QueueIdentity implements PeerObserver {
   readonly #port: PeerPort
   readonly #queue: Queue
   readonly #roster: Roster
-  /** By peer. Bounded by the members. */
+  /** The queues of other peers, by peer. Bounded by the members. */
   readonly #others = new Map<string, OtherQueue>()
   /** The names of the peer's leaders; a name may have several. */
   readonly #led: string[] = []
@@ -147,7 +147,7 @@ export class QueueIdentity implements PeerObserver {
     try {
       this.#isAdvertised = this.#port.advertise(advertName, advert)
     } catch {
-      // the peer's state is full; the next update tries it again
+      // The peer's state is full. The next update retries the advert.
       this.#isAdvertised = false
     }
     this.#watch()

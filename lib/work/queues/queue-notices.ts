@@ -22,7 +22,7 @@ const frameBytesMax = 64 * 1024
 /** Most tokens in a frame, and most names of each kind, which have some 200 bytes. */
 const tokensMax = 800
 const namesMax = 80
-/** In a large cluster, notices are collected for a millisecond for this many receivers. */
+/** Notices are batched for 1 ms per this many receivers, which bounds the frames sent in a large cluster. */
 const receiversPerMs = 4
 
 /** One for each peer. It outlives the queue, as frames may still arrive. */
@@ -113,7 +113,7 @@ export class QueueNotices implements PeerObserver {
   }
 
   #collect(notice: QueueNotice): void {
-    // the process changes when the engine's thread is replaced
+    // The advert is renewed, because the engine's process id changes when its thread is replaced.
     this.#advertise()
     if (this.#processes.size === 0) return
     this.#unsent.push(notice)
@@ -135,7 +135,7 @@ export class QueueNotices implements PeerObserver {
       const lists = [services.splice(0, namesMax), tokens.splice(0, tokensMax), locks.splice(0, namesMax)]
       const frame = frameOf([...lists, hasCancelled])
       for (const peer of this.#processes.keys()) {
-        // a peer that lags finds the changes at its next look
+        // A lagging peer is skipped. It finds the changes at its next look.
         if (this.#live.has(peer) && port.backlog(peer) < highWaterBytes) port.send(peer, frame)
       }
     }

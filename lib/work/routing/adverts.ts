@@ -8,7 +8,7 @@ export interface Offer {
   readonly version: string | undefined
   readonly concurrency: number
   readonly tags: readonly string[]
-  /** Whether it consumes durable jobs as well. */
+  /** Whether the service consumes durable jobs as well. */
   readonly durable: boolean
 }
 

@@ -48,7 +48,7 @@ interface KnownPeer {
 export interface EntityHostSummary {
   readonly type: string
   readonly peer: string
-  /** Undefined until the peer has advertised them, and for this peer. */
+  /** Undefined until the peer has advertised its statistics, and for this peer. */
   readonly stats: EntityStats | undefined
 }
 
@@ -163,7 +163,7 @@ export class Roster {
     const known = isAlive ? this.#peer(peer) : this.#peers.get(peer)
     if (known === undefined || known.isAlive === isAlive) return
     known.isAlive = isAlive
-    // after a restart its stamps begin again
+    // A restarted peer counts its stamps from the beginning, so its new reports would seem outdated.
     if (!isAlive) known.load.reset()
     for (const service of known.endpoints.keys()) this.#update(service)
   }

@@ -10,7 +10,7 @@ interface Waiter {
 
 /** What a waiter waits for, and for how long. */
 export interface WaitCondition {
-  /** For error messages. */
+  /** Describes the wait in error messages. */
   readonly what: string
   readonly isMet: () => boolean
   readonly timeoutMs: number

@@ -79,7 +79,7 @@ class Leader {
   start(): void {
     if (this.#controller !== undefined) return
     const { signal } = (this.#controller = new AbortController())
-    // the function of the last campaign may not have ended
+    // A new campaign waits for the previous campaign, whose leader function may still run.
     this.#ended = this.#ended.then(() => this.#campaign(signal))
   }
 

@@ -137,7 +137,7 @@ export class Advertiser {
     const { inflight } = this.#server.counts
     const status = this.#currentStatus()
     const now = this.#port.clock.now()
-    // no page shows the services of layers, and a listener to an idle entity is a running call
+    // Services of layers are left out: no page shows them, and a listener would make an idle entity seem busy.
     const busy = [...this.#server.services.values()].filter(
       ({ name, stats, slots }) => !isSystems(name) && (!stats.isEmpty || !slots.isEmpty),
     )

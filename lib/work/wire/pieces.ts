@@ -108,7 +108,8 @@ export class PieceSender {
   #pump(): void {
     for (;;) {
       const { isOpen } = this.#window
-      // a few pieces of each of many values can fill the window, and no receiver would acknowledge any
+      // Sending stops only if an acknowledgement is due. A few pieces of many values could otherwise fill the window,
+      // and no receiver would ever acknowledge them.
       if (!isOpen && this.#transfers.some(isAckDue)) return
       const unsent = this.#transfers.filter(({ sentBytes, value }) => sentBytes < value.length)
       const transfer = unsent[isOpen ? this.#turn++ % Math.max(1, unsent.length) : 0]

@@ -227,7 +227,7 @@ export class Switchboard implements PeerObserver {
     this.#losses.followOwnIncarnation()
     if (from !== this.port.name) {
       if (!this.#losses.isCurrent(session, head.sender)) return
-      // meant for a predecessor of this peer: answer, so that the sender learns the new incarnation
+      // The frame is for an earlier incarnation of this peer. A greeting shows the sender the new incarnation.
       if (head.receiver !== 0 && head.receiver !== this.#sessions.incarnation) return session.greet()
     }
     const frame = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
@@ -261,7 +261,7 @@ export class Switchboard implements PeerObserver {
           break
         case 'peer:stop':
           this.roster.setAlive(notice.peer, false)
-          // the engine gives the peer's jobs to others, once it is certain
+          // The engine gives the peer's jobs to other workers once it is certain that the peer has ended.
           this.durable?.engine.lost(notice.peer)
           this.#losses.peerDown(notice.peer, notice.reason === 'left')
           break
