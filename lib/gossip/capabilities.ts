@@ -32,8 +32,8 @@ const additions: readonly string[] = [
 ]
 
 /**
- * The sizes that a peer accepts. A peer with the addition `omissions` announces each limit that differs from its
- * default, as `name=bytes`.
+ * The sizes that a peer accepts. A peer with the addition `omissions` announces each limit that differs from
+ * `usualLimits`, as `name=bytes`.
  */
 export interface AnnouncedLimits {
   readonly maxKeyBytes: number

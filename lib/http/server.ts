@@ -41,7 +41,7 @@ export interface HTTPServerOptions extends GuardOptions {
   readonly maxBodyBytes: number
   /** Whether to add the routes of the original; see `routes/legacy.ts`. */
   readonly legacy: boolean
-  /** Whether `/metrics` includes those of the process. */
+  /** Whether `/metrics` includes the metrics of the process. */
   readonly processMetrics: boolean
 }
 

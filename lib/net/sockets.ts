@@ -219,7 +219,8 @@ export class SocketTransport implements Transport {
     const [server, pool, datagrams, portServer] = [this.#server, this.#pool, this.#datagrams, this.#portServer]
     this.#server = this.#pool = this.#datagrams = this.#addresses = this.#portServer = undefined
     if (server === undefined) return
-    // The event waits for all connections, and those of a server that shares the port may outlast it.
+    // With a shared port, `close` is not awaited: that event waits for all connections, and the connections of the
+    // user's server may outlast the peer.
     const closed = portServer === undefined ? once(server, 'close') : undefined
     // Stop listening first, so that peers which dial now are refused and notice the end at once.
     server.close()

@@ -61,9 +61,9 @@ export class ServentMesh {
   readonly #port: PeerPort
   readonly #handlers: MeshHandlers
   readonly #work: Dispatcher
-  /** By name. */
+  /** The other servents, by peer name. */
   readonly #peers = new Map<string, Peer>()
-  /** Those of dropped peers stay until they are empty. */
+  /** The outgoing events for each peer. The queue of a dropped peer stays until it is empty. */
   readonly #queues = new Map<Peer, EventQueue>()
   /** The ids of removed peers, by name. */
   readonly #removed = new Map<string, string>()

@@ -313,8 +313,8 @@ export class Dispatcher<S extends Schema = Unchecked> {
   }
 
   /**
-   * Lists the jobs of a name in one state, in pages. States other than `running` need a queue in a folder or on
-   * PostgreSQL.
+   * Lists the jobs of a name in one state, in pages. States other than `running` need a queue in a folder, in memory or
+   * on PostgreSQL.
    *
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_KEY`, `ERR_OPTION`
    */

@@ -158,7 +158,7 @@ export class Feed {
       this.#notify('history')
     }
     if (stream) {
-      // our own ids, as those of the peer begin again when it restarts
+      // The page assigns its own ids, because the peer's ids repeat after a restart.
       const numbered = stream.map((happening) => ({ ...happening, id: ++this.#id }))
       this.happenings = [...this.happenings, ...numbered].slice(-happeningsMax)
       this.missed += missed

@@ -7,7 +7,7 @@ import { Panel } from './text.js'
 
 /** A line of a chart, drawn from one field of the samples. */
 interface Line {
-  /** Its index in a sample. The first field is the time. */
+  /** The index of the series' field in a sample. The first field is the time. */
   readonly field: number
   readonly title: string
   /** A CSS variable of style.css. */

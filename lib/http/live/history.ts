@@ -5,7 +5,7 @@ import type { PeerPort } from '../../peer/port.js'
 import { setAt } from '../../peer/stamps.js'
 import { samplesMax, type Sample } from './protocol.js'
 
-/** Delays kept between two samples. Of more, later ones replace some. */
+/** Most delays kept between two samples. Further delays overwrite earlier ones. */
 const delaysMax = 1_024
 
 const classes = ['news', 'repair', 'liveness'] as const satisfies readonly TrafficClass[]

@@ -45,7 +45,7 @@ export class KeySearch {
   /** Matching keys that have changed, by peer. At most `pendingMax` in all. */
   readonly #pending = new Map<string, Set<string>>()
   #pendingCount = 0
-  /** After so many more keys have gone, the search is repeated to fill their rows; Infinity: it has left out none. */
+  /** After this many more keys are gone, the search is repeated to refill the rows. Infinity if no key was left out. */
   #goneUntilRefill = Infinity
   /** The count of the search, plus the keys that were set since. */
   #matchesMax = 0

@@ -241,7 +241,7 @@ export interface RumourRow {
   readonly verdict: 'suspect' | 'dead' | 'alive'
   /** When it was sent, approximately. */
   readonly at: number
-  /** Whether it is still valid. A later sign of life from the peer ends that. */
+  /** Whether the suspicion is still valid. A later sign of life from the peer ends that. */
   readonly stands: boolean
 }
 
@@ -349,7 +349,7 @@ export interface QueueState {
 
 /** A key that matches the search. */
 export interface KeyRow {
-  /** Its owner: a peer, or the key of a {@link SharedRow}. */
+  /** The key's owner: a peer, or the key of a {@link SharedRow}. */
   readonly peer: string
   readonly key: string
   /** A preview of the value. */

@@ -17,7 +17,7 @@ export interface CertificateOptions {
 
 /** The certificates of one peer. Printing it reveals no private key. */
 export class Certificates {
-  /** Undefined until a peer with `address: 'auto'` has found it. */
+  /** The peer's address; undefined until a peer with `address: 'auto'` has found it. */
   #address: string | undefined
   #own!: X509Certificate
   #context!: SecureContextOptions

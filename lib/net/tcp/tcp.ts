@@ -462,7 +462,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     if (unanswered.length > 0 && this.#options.handlers.unanswered !== undefined) void this.#replaceDead(unanswered)
   }
 
-  /** Requests an answer on each connection, and dials a replacement for those that are dead. */
+  /** Requests an answer on each connection, and dials a replacement for each dead connection. */
   async #replaceDead(unanswered: readonly PeerConnection[]): Promise<void> {
     const { handlers, limits, addresses } = this.#options
     for (const connection of unanswered) {

@@ -36,12 +36,12 @@ export class RemoteServer {
     return this.#isWelcoming
   }
 
-  /** Whether its messages from now on were sent after this server started. */
+  /** Whether the other server's messages from now on were sent after this server started. */
   get isCurrent(): boolean {
     return this.#isYounger || this.#isWelcoming
   }
 
-  /** It welcomes this server. `sent` is the number of its earlier messages, if it counts them. */
+  /** Records the other server's welcome. `sent` is the number of its earlier messages, if it counts them. */
   welcomed(sent: number | undefined): void {
     this.#isWelcoming = true
     this.#counted ??= sent
@@ -51,7 +51,9 @@ export class RemoteServer {
     if (this.#counted !== undefined) this.#counted += messages
   }
 
-  /** It has sent so many messages in all. Returns the number of those that are newly known to be missed. */
+  /**
+   * Takes the total that the other server has sent. Returns the number of messages that are newly known to be missed.
+   */
   missedOf(sent: number): number {
     if (this.#counted === undefined || sent <= this.#counted) return 0
     const missed = sent - this.#counted
