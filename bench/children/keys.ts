@@ -16,6 +16,8 @@ const commands = {
   async own(kind: 'ours' | 'original', port: number, count: number): Promise<void> {
     await startAlone(kind, port)
     await setAll(peer, count)
+    // a newcomer would wait until the owner has founded its cluster
+    if (kind === 'ours') await (peer as Telepathine).joined()
   },
 
   /**
