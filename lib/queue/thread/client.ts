@@ -6,45 +6,35 @@ import { TelepathineError, type ErrorCode } from '../../common/errors.js'
 import { packagedProgram } from '../../common/packaged.js'
 import { systemClock } from '../../common/time/clock.js'
 import type {
-  AddResult,
   CancelListener,
-  Capability,
-  Counting,
-  DeadLetter,
   Delivery,
-  Depth,
-  DiscardResult,
   Engine,
   EngineConsumer,
-  EngineControl,
-  EngineDeduping,
-  EngineDirectory,
-  EngineLists,
   EngineLock,
-  EngineLocks,
-  EngineNotices,
-  EngineRecord,
-  EngineRecords,
-  EngineStores,
-  EngineValues,
   LockRequest,
-  NewJob,
   OutcomeListener,
   QueueNotice,
 } from '../engine.js'
 import {
-  type ArgsOf,
-  detached,
+  type CallbackMethods,
   Mailbox,
-  type ResultOf,
   type ThreadData,
   type ThreadError,
-  type ThreadMethod,
   type ThreadReport,
   type ThreadRequest,
 } from './messages.js'
+import {
+  type AnyMethod,
+  deliveryRules,
+  type EngineMethods,
+  type MethodPath,
+  setMethod,
+  type SpecialPath,
+} from './methods.js'
 
 const log = createDebug('telepathine:queue')
+
+type ThreadMethods = Omit<EngineMethods, keyof CallbackMethods> & CallbackMethods
 
 interface PendingRequest {
   readonly resolve: (result: unknown) => void
@@ -70,12 +60,12 @@ const recovery: RetryPolicy = {
 
 /** Opens an engine in a thread. Rejects with the error of the engine's own `open`. */
 export async function openThread(data: ThreadData): Promise<Engine> {
-  const engine = new ThreadEngine(() => newWorker({ workerData: data, name: `telepathine ${data.kind}` }))
+  const client = new ThreadClient(() => newWorker({ workerData: data, name: `telepathine ${data.kind}` }))
   try {
-    await engine.opened
-    return engine
+    await client.opened
+    return client.engine
   } catch (error) {
-    await engine.close()
+    await client.close()
     throw error
   }
 }
@@ -96,25 +86,15 @@ function newWorker(options: WorkerOptions): Worker {
 }
 
 /**
- * An engine in a thread of its own, for engines that talk to a server. The thread answers heartbeats and extends
+ * Runs an engine in a thread of its own, for engines that talk to a server. The thread answers heartbeats and extends
  * leases even while a handler blocks the event loop of the peer.
  *
  * If the thread fails, pending requests are rejected and another thread takes over. It begins the consumers and watches
  * again. The server delivers again what the failed thread held.
  */
-export class ThreadEngine implements Engine {
-  priorityMax = 0
-  setup: unknown
-  // missing until the thread reports that its engine has them
-  locks?: EngineLocks
-  records?: EngineRecords
-  values?: EngineValues
-  stores?: EngineStores
-  control?: EngineControl
-  deduping?: EngineDeduping
-  lists?: EngineLists
-  directory?: EngineDirectory
-  notices?: EngineNotices
+export class ThreadClient {
+  /** Empty until the thread has opened its engine, and has listed the methods. */
+  readonly engine = {} as Engine
   readonly opened: Promise<void>
   readonly #start: () => Worker
   /** Requests without an answer, by serial; 0 is the opening. Bounded by what the peer requests at a time. */
@@ -132,8 +112,6 @@ export class ThreadEngine implements Engine {
   /** Deliveries of the current thread, as another one does not know them. */
   #deliveries = new WeakSet<Delivery>()
   #peer: string | undefined
-  /** See {@link EngineNotices.process}. */
-  #process = ''
   #serials = 0
   /** Why requests are rejected; undefined while the thread works. */
   #fault: TelepathineError | undefined
@@ -147,16 +125,39 @@ export class ThreadEngine implements Engine {
     this.opened = this.#listen(this.#worker)
   }
 
-  join(peer: string): Promise<void> {
-    this.#peer = peer
-    return this.#request('join', peer)
+  /** The methods that are more than a request and its answer. */
+  #specialMethods(): Pick<EngineMethods, SpecialPath> & Partial<EngineMethods> {
+    return {
+      join: (peer) => this.#request('join', (this.#peer = peer)),
+      consume: (...args) => this.#consume(...args),
+      watch: (...args) => this.#watch(...args),
+      lost: (peer) => void this.#request('lost', peer).catch(() => undefined),
+      close: () => this.close(),
+      'locks.lock': (request) => this.#lock(request),
+      'control.onCancel': (listener) => addListener(this.#cancelListeners, listener),
+      'directory.announce': (peer) => {
+        this.#announced.add(peer)
+        return this.#request('directory.announce', peer)
+      },
+      'notices.listen': (listener) => addListener(this.#noticeListeners, listener),
+      'notices.receive': (notice) => void this.#request('notices.receive', notice).catch(() => undefined),
+      'notices.refused': (process) => void this.#request('notices.refused', process).catch(() => undefined),
+    }
   }
 
-  add(job: NewJob): Promise<AddResult> {
-    return this.#request('add', { ...job, bytes: detached(job.bytes) })
+  #forwarder(path: string): AnyMethod {
+    const rule = deliveryRules[path]
+    if (rule === undefined) return (...args) => this.#send(path, args)
+    return async (first, ...args) => {
+      const delivery = first as Delivery
+      if (this.#deliveries.has(delivery)) return this.#send(path, [delivery.id, ...args])
+      // the thread that delivered the job has failed, so the job is back in the queue
+      if (rule.storesOutcome) throw this.#lostError(delivery)
+      return rule.ifEnded
+    }
   }
 
-  async consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
+  async #consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
     const consumer = { begin: () => this.#request('consume', service, concurrency), listener: deliver, serial: 0 }
     await this.#subscribe(this.#consumers, consumer)
     return {
@@ -167,63 +168,13 @@ export class ThreadEngine implements Engine {
     }
   }
 
-  async isCurrent(delivery: Delivery): Promise<boolean> {
-    return this.#holds(delivery) && this.#request('isCurrent', delivery.id)
-  }
-
-  async finish(delivery: Delivery, outcome: Uint8Array): Promise<void> {
-    if (!this.#holds(delivery)) throw this.#lostError(delivery)
-    return this.#request('finish', delivery.id, detached(outcome))
-  }
-
-  async requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
-    if (this.#holds(delivery)) return this.#request('requeue', delivery.id, delayMs, counting)
-  }
-
-  async bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
-    if (!this.#holds(delivery)) throw this.#lostError(delivery)
-    return this.#request('bury', delivery.id, detached(outcome))
-  }
-
-  outcome(token: string): Promise<Uint8Array | undefined> {
-    return this.#request('outcome', token)
-  }
-
-  async watch(token: string, listener: OutcomeListener): Promise<() => void> {
+  async #watch(token: string, listener: OutcomeListener): Promise<() => void> {
     const watch = { begin: () => this.#request('watch', token), listener, serial: 0 }
     await this.#subscribe(this.#watches, watch)
     return () => {
       this.#watches.delete(watch.serial)
       this.#request('stopWatching', watch.serial).catch(() => undefined)
     }
-  }
-
-  dead(service: string, limit: number): Promise<DeadLetter[]> {
-    return this.#request('dead', service, limit)
-  }
-
-  revive(token: string): Promise<boolean> {
-    return this.#request('revive', token)
-  }
-
-  discard(token: string, outcome: Uint8Array): Promise<DiscardResult> {
-    return this.#request('discard', token, detached(outcome))
-  }
-
-  depths(): Promise<Depth[]> {
-    return this.#request('depths')
-  }
-
-  putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {
-    return this.#request('putBlob', id, detached(bytes), expires)
-  }
-
-  blob(id: string): Promise<Uint8Array | undefined> {
-    return this.#request('blob', id)
-  }
-
-  dropBlob(id: string): Promise<void> {
-    return this.#request('dropBlob', id)
   }
 
   async #lock({ name, signal, lost }: LockRequest): Promise<EngineLock | undefined> {
@@ -248,16 +199,6 @@ export class ThreadEngine implements Engine {
         if (this.#locks.delete(serial)) await this.#request('unlock', serial).catch(() => undefined)
       },
     }
-  }
-
-  #replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
-    const { bytes } = record
-    const detachedJobs = jobs.map((job) => ({ ...job, bytes: detached(job.bytes) }))
-    return this.#request('records.replace', { ...record, bytes: bytes && detached(bytes) }, detachedJobs)
-  }
-
-  lost(peer: string): void {
-    this.#request('lost', peer).catch(() => undefined)
   }
 
   async close(): Promise<void> {
@@ -353,7 +294,14 @@ export class ThreadEngine implements Engine {
     }, recovery)
   }
 
-  #request<Method extends ThreadMethod>(method: Method, ...args: ArgsOf<Method>): Promise<ResultOf<Method>> {
+  #request<Path extends keyof ThreadMethods>(
+    path: Path,
+    ...args: Parameters<ThreadMethods[Path]>
+  ): Promise<Awaited<ReturnType<ThreadMethods[Path]>>> {
+    return this.#send(path, args)
+  }
+
+  #send<Result>(method: string, args: readonly unknown[]): Promise<Result> {
     return new Promise((resolve, reject) => {
       if (this.#fault !== undefined) return reject(this.#fault)
       const serial = ++this.#serials
@@ -364,103 +312,20 @@ export class ThreadEngine implements Engine {
     })
   }
 
-  /** Offers the capabilities of the thread's engine. */
-  #offer(capabilities: readonly Capability[]): void {
-    if (capabilities.includes('locks')) this.locks = { lock: (request) => this.#lock(request) }
-    if (capabilities.includes('records')) {
-      this.records = {
-        all: () => this.#request('records.all'),
-        changes: (mark) => this.#request('records.changes', mark),
-        get: (name) => this.#request('records.get', name),
-        replace: (record, jobs) => this.#replace(record, jobs),
-      }
+  #fillEngine({ methods, priorityMax, setup, process }: ThreadReport & { kind: 'open' }): void {
+    const { engine } = this
+    if (!this.#isOpened) {
+      const special = this.#specialMethods()
+      for (const path of methods) setMethod(engine, path, special[path as MethodPath] ?? this.#forwarder(path))
     }
-    if (capabilities.includes('values')) {
-      this.values = {
-        get: (group, key) => this.#request('values.get', group, key),
-        replace: (group, key, revision, bytes) =>
-          this.#request('values.replace', group, key, revision, bytes && detached(bytes)),
-        all: (group) => this.#request('values.all', group),
-        keys: (group, after, limit) => this.#request('values.keys', group, after, limit),
-        place: () => this.#request('values.place'),
-      }
-    }
-    if (capabilities.includes('stores')) {
-      this.stores = {
-        get: (store, key) => this.#request('stores.get', store, key),
-        change: (store, key, { value, ...rest }) =>
-          this.#request('stores.change', store, key, {
-            ...rest,
-            value: value && { ...value, bytes: detached(value.bytes) },
-          }),
-        keys: (range) => this.#request('stores.keys', range),
-        clear: (range) => this.#request('stores.clear', range),
-      }
-    }
-    if (capabilities.includes('deduping')) {
-      this.deduping = { add: (job) => this.#request('deduping.add', { ...job, bytes: detached(job.bytes) }) }
-    }
-    if (capabilities.includes('lists')) {
-      this.lists = {
-        page: (...args) => this.#request('lists.page', ...args),
-        held: (service) => this.#request('lists.held', service),
-      }
-    }
-    if (capabilities.includes('directory')) {
-      this.directory = {
-        announce: (peer) => {
-          this.#announced.add(peer)
-          return this.#request('directory.announce', peer)
-        },
-        peers: () => this.#request('directory.peers'),
-        localAddress: () => this.#request('directory.localAddress'),
-      }
-    }
-    if (capabilities.includes('notices')) {
-      const processOf = (): string => this.#process
-      this.notices = {
-        get process() {
-          return processOf()
-        },
-        listen: (listener) => {
-          this.#noticeListeners.add(listener)
-          return () => void this.#noticeListeners.delete(listener)
-        },
-        receive: (notice) => void this.#request('notices.receive', notice).catch(() => undefined),
-        refused: (process) => void this.#request('notices.refused', process).catch(() => undefined),
-      }
-    }
-    if (capabilities.includes('control')) {
-      this.control = {
-        has: (token) => this.#request('control.has', token),
-        cancel: (token, outcome) => this.#request('control.cancel', token, detached(outcome)),
-        onCancel: (listener) => {
-          this.#cancelListeners.add(listener)
-          return () => void this.#cancelListeners.delete(listener)
-        },
-        rules: () => this.#request('control.rules'),
-        setRule: (service, change) => this.#request('control.setRule', service, change),
-        park: async (delivery) => (this.#holds(delivery) ? this.#request('control.park', delivery.id) : undefined),
-        begin: async (delivery) => this.#holds(delivery) && this.#request('control.begin', delivery.id),
-        refund: async (delivery) => (this.#holds(delivery) ? this.#request('control.refund', delivery.id) : undefined),
-        readiness: async (delivery, after) =>
-          this.#holds(delivery) ? this.#request('control.readiness', delivery.id, after) : 'waits',
-      }
-    }
-  }
-
-  /** False once the thread that delivered a job has failed: the job is back in the queue then. */
-  #holds(delivery: Delivery): boolean {
-    return this.#deliveries.has(delivery)
+    Object.assign(engine, { priorityMax, setup })
+    if (engine.notices !== undefined) Object.assign(engine.notices, { process })
   }
 
   #receive(report: ThreadReport): void {
     switch (report.kind) {
       case 'open':
-        this.priorityMax = report.priorityMax
-        this.setup = report.setup
-        this.#process = report.process ?? ''
-        this.#offer(report.capabilities)
+        this.#fillEngine(report)
         return this.#settle(0)?.resolve(undefined)
       case 'done':
         return this.#settle(report.serial)?.resolve(report.result)
@@ -472,7 +337,7 @@ export class ThreadEngine implements Engine {
         const consumer = this.#consumers.get(report.consumer)
         if (consumer !== undefined) return consumer.listener(delivery)
         // the consumer was stopped while the message was on its way
-        return void this.requeue(delivery, 0, 'uncounted').catch(() => undefined)
+        return void this.engine.requeue(delivery, 0, 'uncounted').catch(() => undefined)
       }
       case 'outcome':
         return this.#watches.get(report.watch)?.listener(report.outcome)
@@ -518,6 +383,11 @@ export class ThreadEngine implements Engine {
     if (this.#isClosed && this.#fault !== undefined) return this.#fault
     return new TelepathineError('ERR_PEER_LOST', `the queue's thread that held ${token} failed: it is delivered again`)
   }
+}
+
+function addListener<T>(listeners: Set<T>, listener: T): () => void {
+  listeners.add(listener)
+  return () => void listeners.delete(listener)
 }
 
 function decodeError({ code, message }: ThreadError): Error {

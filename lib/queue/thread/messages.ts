@@ -1,38 +1,14 @@
 /** Messages between a peer and the thread of its queue engine. */
 import type { MessagePort, Worker } from 'node:worker_threads'
-import type {
-  Capability,
-  Delivery,
-  Engine,
-  EngineControl,
-  EngineDeduping,
-  EngineDirectory,
-  EngineLists,
-  EngineNotices,
-  EngineRecords,
-  EngineSettings,
-  EngineStores,
-  EngineValues,
-  QueueNotice,
-} from '../engine.js'
+import type { Delivery, EngineSettings, QueueNotice } from '../engine.js'
 
 /** The `workerData` of the thread. */
 export type ThreadData =
   | { readonly kind: 'jetstream' | 'amqp'; readonly url: string; readonly settings: EngineSettings }
   | { readonly kind: 'postgres'; readonly config: object; readonly settings: EngineSettings }
 
-/** An argument as it goes to the thread, which knows a delivery by its id. */
-type Sent<Args> = { [At in keyof Args]: Args[At] extends Delivery ? number : Args[At] }
-
-/** The methods of `T` as calls to the thread. */
-type CallsOf<T, Prefix extends string = ''> = {
-  [Name in keyof T & string as `${Prefix}${Name}`]: T[Name] extends (...args: infer Args) => infer Result
-    ? { args: Sent<Args>; result: Awaited<Result> }
-    : never
-}
-
 /** Replaces the methods with callbacks, which cannot be sent. `serial` is that of the request which began it. */
-interface CallbackMethods {
+export interface CallbackMethods {
   consume(service: string, concurrency: number): void
   stopConsuming(serial: number): void
   watch(token: string): void
@@ -43,26 +19,11 @@ interface CallbackMethods {
   unlock(serial: number): void
 }
 
-/** All calls that the thread answers. A new method of an engine does not compile until both sides have it. */
-type ThreadCalls = CallsOf<Omit<Engine, Capability | keyof CallbackMethods | 'priorityMax' | 'random' | 'setup'>> &
-  CallsOf<CallbackMethods> &
-  CallsOf<Required<EngineValues>, 'values.'> &
-  CallsOf<Required<EngineRecords>, 'records.'> &
-  CallsOf<Omit<EngineStores, 'changeInPlace'>, 'stores.'> &
-  CallsOf<EngineDeduping, 'deduping.'> &
-  CallsOf<EngineLists, 'lists.'> &
-  CallsOf<EngineDirectory, 'directory.'> &
-  CallsOf<Pick<EngineNotices, 'receive' | 'refused'>, 'notices.'> &
-  CallsOf<Omit<EngineControl, 'onCancel'>, 'control.'>
-
-export type ThreadMethod = keyof ThreadCalls
-export type ArgsOf<Method extends ThreadMethod> = ThreadCalls[Method]['args']
-export type ResultOf<Method extends ThreadMethod> = ThreadCalls[Method]['result']
-
-export interface ThreadRequest<Method extends ThreadMethod = ThreadMethod> {
+export interface ThreadRequest {
   readonly serial: number
-  readonly method: Method
-  readonly args: ArgsOf<Method>
+  /** One of {@link CallbackMethods}, or the path of a method of the engine. */
+  readonly method: string
+  readonly args: readonly unknown[]
 }
 
 /** What the thread reports. `consumer`, `watch` and `lock` are the serials of the requests that began them. */
@@ -70,7 +31,7 @@ export type ThreadReport =
   | {
       readonly kind: 'open'
       readonly priorityMax: number
-      readonly capabilities: readonly Capability[]
+      readonly methods: readonly string[]
       readonly process?: string | undefined
       readonly setup?: unknown
     }
@@ -101,7 +62,7 @@ export class Mailbox<T> {
   }
 
   send(item: T): void {
-    this.#items.push(item)
+    this.#items.push(detached(item))
     if (this.#items.length > 1) return
     const port = this.#port
     setImmediate(() => {
@@ -114,8 +75,19 @@ export class Mailbox<T> {
 
 /**
  * Copies bytes that are part of a large buffer, as all of that buffer would be sent. Small ones share Node.js's pool,
- * because each buffer of a message costs time.
+ * because each buffer of a message costs time. Looks into arrays and objects, and leaves the original unchanged.
  */
-export function detached(bytes: Uint8Array): Uint8Array {
-  return bytes.buffer.byteLength <= Math.max(bytes.byteLength, Buffer.poolSize) ? bytes : Buffer.from(bytes)
+export function detached<T>(value: T): T {
+  if (typeof value !== 'object' || value === null) return value
+  if (ArrayBuffer.isView(value)) {
+    const isPart = value.buffer.byteLength > Math.max(value.byteLength, Buffer.poolSize)
+    return isPart ? (Buffer.from(value as T & Uint8Array) as T) : value
+  }
+  if (Array.isArray(value)) return value.map(detached) as T
+  let result = value
+  for (const key in value) {
+    const field = detached(value[key])
+    if (field !== value[key]) result = { ...result, [key]: field }
+  }
+  return result
 }

@@ -1,9 +1,11 @@
 import { EventEmitter, once } from 'node:events'
 import type { Worker } from 'node:worker_threads'
 import t, { type Test } from 'tap'
-import type { Delivery } from '../../../lib/queue/engine.js'
-import { ThreadEngine } from '../../../lib/queue/thread/client.js'
+import type { Delivery, Engine } from '../../../lib/queue/engine.js'
+import { ThreadClient } from '../../../lib/queue/thread/client.js'
 import type { ThreadReport, ThreadRequest } from '../../../lib/queue/thread/messages.js'
+
+const methods = 'join consume isCurrent finish requeue bury outcome watch revive depths close values.get'.split(' ')
 
 /** A thread whose requests the test reads and answers. */
 class FakeThread extends EventEmitter {
@@ -12,29 +14,26 @@ class FakeThread extends EventEmitter {
   isReferenced = false
 
   /** An engine with its first thread; `next` resolves to the thread that replaces it. */
-  static async replaced(
-    t: Test,
-  ): Promise<{ engine: ThreadEngine; first: FakeThread; next: () => Promise<FakeThread> }> {
+  static async replaced(t: Test): Promise<{ engine: Engine; first: FakeThread; next: () => Promise<FakeThread> }> {
     // a peer keeps the process alive, which a thread that is being replaced does not
     const peer = setInterval(() => undefined, 1_000)
     t.teardown(() => clearInterval(peer))
     const starts = new EventEmitter()
     const first = new FakeThread()
     const threads = [first]
-    const engine = new ThreadEngine(() => {
+    const { engine } = new ThreadClient(() => {
       const thread = threads.shift() ?? new FakeThread()
       starts.emit('start', thread)
       return thread as unknown as Worker
     })
-    first.report({ kind: 'open', priorityMax: 0, capabilities: [] })
-    await engine.opened
+    first.report({ kind: 'open', priorityMax: 0, methods })
     return { engine, first, next: async () => ((await once(starts, 'start')) as [FakeThread])[0] }
   }
 
-  static engine(): { thread: FakeThread; engine: ThreadEngine } {
+  static engine(): { thread: FakeThread; engine: Engine } {
     const thread = new FakeThread()
-    const engine = new ThreadEngine(() => thread as unknown as Worker)
-    thread.report({ kind: 'open', priorityMax: 0, capabilities: [] })
+    const { engine } = new ThreadClient(() => thread as unknown as Worker)
+    thread.report({ kind: 'open', priorityMax: 0, methods })
     return { thread, engine }
   }
 
@@ -192,7 +191,7 @@ t.test('a new thread continues the consumers and watches of a failed one', async
   failing.report({ kind: 'failed', serial: 0, error: { code: 'ERR_QUEUE', message: 'no server' } })
   const second = await again
   await t.rejects(engine.depths(), down)
-  second.report({ kind: 'open', priorityMax: 0, capabilities: [] })
+  second.report({ kind: 'open', priorityMax: 0, methods })
   const [join, consume, watch, ...others] = (await second.take()) as [ThreadRequest, ThreadRequest, ThreadRequest]
   t.strictSame([join.method, join.args], ['join', ['peer']])
   second.done(join)
@@ -224,7 +223,7 @@ t.test('a new thread tries to start a consumer until it succeeds, or the consume
   const replaced = next()
   first.emit('exit', 1)
   const second = await replaced
-  second.report({ kind: 'open', priorityMax: 0, capabilities: [] })
+  second.report({ kind: 'open', priorityMax: 0, methods })
   second.failed(await second.one('consume'), 'ERR_QUEUE')
   const request = await second.one('consume')
   const stopping = consumer.stop()
@@ -238,11 +237,11 @@ t.test('a new thread tries to start a consumer until it succeeds, or the consume
 t.test('a closed queue rejects all requests, and its thread is not replaced', async (t) => {
   let started = 0
   const thread = new FakeThread()
-  const engine = new ThreadEngine(() => {
+  const { engine } = new ThreadClient(() => {
     started++
     return thread as unknown as Worker
   })
-  thread.report({ kind: 'open', priorityMax: 0, capabilities: [] })
+  thread.report({ kind: 'open', priorityMax: 0, methods })
   const pending = engine.depths()
   const closing = engine.close()
   const [, close] = (await thread.take()) as [ThreadRequest, ThreadRequest]
@@ -254,4 +253,13 @@ t.test('a closed queue rejects all requests, and its thread is not replaced', as
   await t.rejects(engine.finish(delivery(1), Uint8Array.of(1)), why)
   await engine.close()
   t.equal(started, 1)
+})
+
+t.test('the engine has the capabilities and optional methods that the thread lists', async (t) => {
+  const { thread, engine } = FakeThread.engine()
+  t.strictSame([Object.keys(engine.values ?? {}), engine.locks], [['get'], undefined])
+  const reading = engine.values?.get('group', 'key')
+  const request = await thread.one('values.get')
+  thread.done(request, 7)
+  t.strictSame([request.args, await reading], [['group', 'key'], 7])
 })

@@ -23,5 +23,8 @@ t.test('bytes are sent without the rest of a large buffer', (t) => {
   t.strictSame([...part], [7, 7, 7])
   t.ok(part.buffer.byteLength < 2 * Buffer.poolSize, 'at most one pool, which Node.js 26 pads')
   t.equal(detached(large), large, 'a whole buffer is not copied')
+  const job = Object.freeze({ token: 'x', bytes: large.subarray(10, 13) })
+  const [sent] = detached([job] as const)
+  t.ok(sent.token === 'x' && sent.bytes.buffer !== large.buffer, 'also within arrays and objects')
   t.end()
 })
