@@ -43,6 +43,10 @@ interface Schema {
   /** The first release that reads this version. */
   release: [[], string]
 
+  // ../lmdb/transaction.ts
+  /** Counts the trial writes with which processes have checked lmdb-js. */
+  trials: [[], number]
+
   // held-table.ts
   /** Jobs that a process took together: token, attempt, token, attempt, … */
   held: [[process: string, batch: number], readonly (string | number)[]]

@@ -3,7 +3,7 @@ import { resolve } from 'node:path'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { KeyPart, Table } from '../embedded/table.js'
-import { type Database, transact } from './transaction.js'
+import { canJoinBatches, type Database, transact } from './transaction.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -34,6 +34,8 @@ export class Environment implements Table {
   /** Copies under way. LMDB crashes the process if the database is closed during one. */
   readonly #copies = new Set<Promise<void>>()
   #isClosed = false
+  /** Undefined until a trial has decided it, normally before the transaction of `openQueue`. */
+  #joinsBatches: boolean | undefined
 
   constructor(open: () => Database) {
     this.#open = open
@@ -122,7 +124,9 @@ export class Environment implements Table {
   async #transact(act: () => void): Promise<void> {
     const database = this.#usable()
     try {
-      await transact(database, act)
+      this.#joinsBatches ??= await canJoinBatches(database)
+      if (this.#joinsBatches === true) await transact(database, act)
+      else database.transactionSync(act)
     } catch (error) {
       const cause = await causeOf(error)
       // the code does not say whether LMDB still works: ENOSPC and EIO occur in both cases

@@ -8,8 +8,12 @@
  * So this module begins a batch, whose thread takes the lock, and waits a moment for that without leaving the present
  * turn of the event loop. The changes then join the transaction of the batch, which the thread commits by itself. If
  * the lock does not come in time, the batch stays empty. It ends once the lock has been free, and the next one begins.
+ *
+ * lmdb-js documents none of this, so {@link canJoinBatches} tries it before any job depends on it.
  */
 import type { RootDatabase, TransactionFlags } from 'lmdb'
+import { codeOf, messageOf } from '../../common/thrown.js'
+import { warnOnce } from '../../common/warnings.js'
 import type { KeyPart } from '../embedded/table.js'
 
 export type Database = RootDatabase<unknown, KeyPart[]>
@@ -25,16 +29,50 @@ const pollMs = 0.02
 const joinFlags = 0 as TransactionFlags
 /** A key that no row has. */
 const absent = ['absent']
+/** The key of the counter that each trial raises. */
+const trials = ['trials']
 const sleeper = new Int32Array(new SharedArrayBuffer(4))
 
 /** Runs a function in a transaction. Resolves when its changes are on disk. Callers MUST run one at a time. */
 export async function transact(database: Database, act: () => void): Promise<void> {
-  for (const waitMs of waitsMs) if (await tryBatch(database, act, waitMs)) return
+  if (await tryBatches(database, act)) return
   // the threads of Node.js are busy, or other processes were always faster; either way the lock has just been free
   database.transactionSync(act)
 }
 
+/**
+ * Whether a write joins a batch as {@link transact} assumes; warns if not. Undefined if the lock did not come in time,
+ * which proves nothing. Rejects if the disk fails.
+ */
+export async function canJoinBatches(database: Database): Promise<boolean | undefined> {
+  const stored = (): number => Number(database.get(trials) ?? 0)
+  let written = Infinity
+  try {
+    const hasRun = await tryBatches(database, () => {
+      written = stored() + 1
+      void database.put(trials, written)
+      if (stored() !== written) throw new Error('a transaction does not read its own write')
+    })
+    if (!hasRun) return undefined
+    database.resetReadTxn()
+    if (stored() < written) throw new Error('a batch ends without the write that has joined it')
+    return true
+  } catch (error) {
+    if (typeof codeOf(error) === 'number' || 'commitError' in Object(error)) throw error
+    const message =
+      `this version of lmdb behaves unexpectedly (${messageOf(error)}), so a queue in a folder blocks the event loop ` +
+      'while it writes: install lmdb 3.5.9'
+    warnOnce('lmdb batches', message, 'ERR_QUEUE')
+    return false
+  }
+}
+
 /** Resolves to whether the function has run. */
+async function tryBatches(database: Database, act: () => void): Promise<boolean> {
+  for (const waitMs of waitsMs) if (await tryBatch(database, act, waitMs)) return true
+  return false
+}
+
 async function tryBatch(database: Database, act: () => void, waitMs: number): Promise<boolean> {
   let outcome: { readonly error: unknown } | boolean = false
   await database.batch(() => {
@@ -52,6 +90,7 @@ async function tryBatch(database: Database, act: () => void, waitMs: number): Pr
   throw (outcome as { readonly error: unknown }).error
 }
 
+/** Throws if the batch has not begun, as with an lmdb-js that ignores {@link batchOptions}. */
 function hasLockWithin(database: Database, ms: number): boolean {
   for (const beganAt = performance.now(); database.getWriteTxnId() === 0;) {
     const passedMs = performance.now() - beganAt

@@ -2,8 +2,8 @@ import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import * as lmdb from 'lmdb'
-import t from 'tap'
-import { openEnvironment } from '../../../lib/queue/lmdb/environment.js'
+import t, { type Test } from 'tap'
+import { Environment, openEnvironment } from '../../../lib/queue/lmdb/environment.js'
 import { batchOptions, type Database } from '../../../lib/queue/lmdb/transaction.js'
 import { fillMeta } from '../fixtures/full-meta.js'
 
@@ -51,3 +51,46 @@ t.test(
     await close()
   },
 )
+
+/** `add` raises a counter in a transaction, and resolves to whether that has joined a batch. */
+async function counter(t: Test, change: (database: Database) => object, options: object = batchOptions) {
+  const path = await mkdtemp(join(tmpdir(), 'telepathine-queue-'))
+  const database: Database = lmdb.open({ path, noSubdir: false, overlappingSync: false, ...options })
+  const environment = new Environment(() => Object.assign(database, change(database)))
+  t.teardown(() => environment.close().then(() => rm(path, { recursive: true, force: true })))
+  const calls = t.capture(database, 'transactionSync', database.transactionSync.bind(database) as never)
+  const count = (): number => Number(environment.get(['n']) ?? 0)
+  const add = async (): Promise<boolean> => {
+    await environment.transaction(() => void environment.put(['n'], count() + 1))
+    return calls().at(-1)?.args.length === 2
+  }
+  return { database, add, count }
+}
+
+const otherVersions: Record<string, (database: Database) => object> = {
+  'has no ids of transactions': () => ({ getWriteTxnId: undefined }),
+  'drops a transaction within a batch': (database) => {
+    const run = database.transactionSync.bind(database)
+    return { transactionSync: (act: () => void, flags?: number) => flags ?? run(act) }
+  },
+}
+for (const [name, change] of Object.entries(otherVersions)) {
+  t.test(`writes use the documented transactions of an lmdb that ${name}`, async (t) => {
+    const { add, count } = await counter(t, change)
+    t.strictSame([await add(), await add(), await add(), count()], [false, false, false, 3])
+  })
+}
+
+t.test('writes use the documented transactions of an lmdb that ignores the options of batches', async (t) => {
+  const { add, count } = await counter(t, () => ({}), {})
+  t.strictSame([await add(), await add(), count()], [false, false, 2])
+})
+
+t.test('writes join batches after a first trial that did not get the lock in time', async (t) => {
+  const { database, add } = await counter(t, () => ({ getWriteTxnId: () => 0 }))
+  t.equal(await add(), false)
+  Reflect.deleteProperty(database, 'getWriteTxnId')
+  const joined = []
+  for (let round = 0; round < 8; round++) joined.push(await add())
+  t.ok(joined.includes(true))
+})

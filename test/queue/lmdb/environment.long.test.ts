@@ -1,0 +1,31 @@
+import { mkdtemp, realpath, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import * as lmdb from 'lmdb'
+import t from 'tap'
+import { openEnvironment } from '../../../lib/queue/lmdb/environment.js'
+import type { Database } from '../../../lib/queue/lmdb/transaction.js'
+import { openQueue } from '../../../lib/work/index.js'
+import { contract } from '../fixtures/contract.js'
+import type { TestQueue } from '../fixtures/workshop.js'
+
+t.setTimeout(120_000)
+
+/** The queues share an environment whose lmdb has no batches. */
+async function newQueue(keep = 3_600_000): Promise<TestQueue> {
+  const path = await realpath(await mkdtemp(join(tmpdir(), 'telepathine-queue-')))
+  const open = (): Database => {
+    const database: Database = lmdb.open({ path, noSubdir: false, overlappingSync: false })
+    Reflect.set(database, 'batch', undefined)
+    return database
+  }
+  const share = await openEnvironment(path, open, async (act) => act())
+  return {
+    open: () => openQueue(`file://${path}`, { keep }),
+    remove: () => share.close().then(() => rm(path, { recursive: true, force: true })),
+  }
+}
+
+t.test('durable work in a folder needs only the documented transactions of lmdb', (t) =>
+  contract(t, newQueue, { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }),
+)
