@@ -20,6 +20,12 @@ const installed = Object.keys({ ...manifest.dependencies, ...manifest.peerDepend
 const required = { eventemitter2: 'eventemitter2', ipaddr: 'ipaddr.js' }
 
 /**
+ * Replaces `lib/common/debug-package.ts` with a copy of `debug` that runs at the first call. As a dependency, `debug`
+ * would fail in the ES bundles of users, because it loads modules of Node.js with `require`.
+ */
+const debugCopy = `export const loadDebug = () => require('debug/src/node.js')`
+
+/**
  * Decides what the bundle leaves out. CommonJS packages in it load modules of Node.js without `require`, which ES
  * modules lack.
  */
@@ -27,12 +33,16 @@ export const packages: Plugin = {
   name: 'packages',
   resolveId(name, from, { kind }) {
     if (from?.startsWith('\0') || name === '#packages') return { id: name, external: true }
+    // optional for `debug`, which has six colours without it
+    if (name === 'supports-color') return '\0absent'
     if (kind === 'require-call' && isBuiltin(name)) return `\0builtin:${name.replace('node:', '')}`
     const [variable] = Object.entries(required).find(([, each]) => each === name) ?? []
     if (variable !== undefined) return `\0required:${variable}`
     return installed.some((each) => name === each || name.startsWith(`${each}/`)) ? { id: name, external: true } : null
   },
   load(id) {
+    if (id.endsWith(join('lib', 'common', 'debug-package.ts'))) return debugCopy
+    if (id === '\0absent') return { code: 'module.exports = undefined', moduleType: 'js' }
     const [, kind, name] = /^\0(required|builtin):(.*)/.exec(id) ?? []
     if (kind === undefined) return null
     if (kind === 'required') return `export { ${name} as default } from '#packages'`

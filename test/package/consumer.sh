@@ -39,6 +39,12 @@ bundle=("$top/node_modules/.bin/esbuild" page.mjs --bundle --platform=node --log
   --banner:js="import { createRequire as requireFrom } from 'node:module'; const require = requireFrom(import.meta.url)"
 node bundles/page.cjs
 node bundles/page.mjs
+# The log works in bundles too. A peer without HTTP needs no banner.
+echo "import { Telepathine } from 'telepathine'; new Telepathine(0).start().ready().then((peer) => peer.stop())" >log.mjs
+"${bundle[0]}" log.mjs "${bundle[@]:2}" --format=esm --outfile=bundles/log.mjs
+for program in log.mjs bundles/log.mjs bundles/page.cjs; do
+  DEBUG='telepathine:*' node "$program" 2>&1 | grep -c ' telepathine:peer '
+done
 # The engines of durable work are not installed with it: one that is missing is named, one that is there works.
 node engines.mjs
 npm install --no-audit --no-fund --prefer-offline --save-exact "$(locked lmdb)"
