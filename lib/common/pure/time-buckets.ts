@@ -1,0 +1,146 @@
+import { assert } from './checks.js'
+
+/** An item of {@link TimeBuckets}. Both links are undefined while it is in no bucket. */
+export interface Bucketed {
+  previousTimed: Bucketed | undefined
+  nextTimed: Bucketed | undefined
+}
+
+/** A bucket and its items form a ring, in the order in which they came. */
+class Bucket implements Bucketed {
+  previousTimed: Bucketed = this
+  nextTimed: Bucketed = this
+  readonly number: number
+  /** Its place in the heap. */
+  at = 0
+
+  constructor(number: number) {
+    this.number = number
+  }
+}
+
+/**
+ * Orders items roughly by time. Items with close times share a bucket, and a heap orders the buckets. So a hundred
+ * thousand items with one lifetime need one heap operation per bucket.
+ *
+ * A Set of items would cost more than the links. Under churn it replaces its tables. An old table keeps the next one,
+ * and all the items that were in it, from being collected early.
+ */
+export class TimeBuckets<T extends Bucketed> {
+  readonly #widthMs: number
+  readonly #buckets = new Map<number, Bucket>()
+  readonly #heap: Bucket[] = []
+  /** The bucket that was added to last. Only it may be empty: otherwise each call in a series would create a bucket. */
+  #latest: Bucket | undefined
+
+  constructor(widthMs: number) {
+    this.#widthMs = widthMs
+  }
+
+  /** When the first bucket ends, or Infinity. */
+  get firstEnd(): number {
+    const first = this.#firstBucket()
+    return first === undefined ? Infinity : first.number * this.#widthMs
+  }
+
+  /** The oldest item of the first bucket. */
+  get first(): T | undefined {
+    return this.#firstBucket()?.nextTimed as T | undefined
+  }
+
+  /** The item must be in no bucket, and `time` must be finite. */
+  add(item: T, time: number): void {
+    const number = Math.ceil(time / this.#widthMs)
+    const bucket = this.#latest?.number === number ? this.#latest : this.#turnTo(number)
+    const last = bucket.previousTimed
+    item.previousTimed = last
+    item.nextTimed = bucket
+    last.nextTimed = item
+    bucket.previousTimed = item
+  }
+
+  /** Does nothing with an item that is in no bucket. */
+  remove(item: T): void {
+    const { previousTimed: previous, nextTimed: next } = item
+    if (previous === undefined || next === undefined) return
+    previous.nextTimed = next
+    next.previousTimed = previous
+    item.previousTimed = item.nextTimed = undefined
+    if (previous === next && next !== this.#latest) this.#drop(next as Bucket)
+  }
+
+  /** Visits the items in the bucket of `time` and in all earlier buckets. `visit` must not add or remove items. */
+  visitUntil(time: number, visit: (item: T) => void): void {
+    const last = Math.ceil(time / this.#widthMs)
+    const descend = (at: number): void => {
+      const bucket = this.#heap[at]
+      if (bucket === undefined || bucket.number > last) return
+      for (let item = bucket.nextTimed; item !== bucket; item = item.nextTimed as Bucketed) visit(item as T)
+      descend(2 * at + 1)
+      descend(2 * at + 2)
+    }
+    descend(0)
+  }
+
+  /** See `CheckedTable`. */
+  check(): number {
+    let held = 0
+    for (const [at, bucket] of this.#heap.entries()) {
+      assert(this.#buckets.get(bucket.number) === bucket && bucket.at === at, 'each bucket is found by its number')
+      assert(at === 0 || (this.#heap[(at - 1) >> 1] as Bucket).number < bucket.number, 'the buckets form a heap')
+      assert(bucket.nextTimed !== bucket || bucket === this.#latest, 'only the latest bucket is empty')
+      for (let item = bucket.nextTimed; item !== bucket; item = item.nextTimed as Bucketed, held++) {
+        const isLinked = item.nextTimed?.previousTimed === item && item.previousTimed?.nextTimed === item
+        assert(isLinked, 'the timers of a bucket form a ring')
+      }
+    }
+    assert(this.#heap.length === this.#buckets.size, 'each bucket is in the heap')
+    return held
+  }
+
+  #firstBucket(): Bucket | undefined {
+    this.#dropLatestIfEmpty()
+    return this.#heap[0]
+  }
+
+  #turnTo(number: number): Bucket {
+    this.#dropLatestIfEmpty()
+    let bucket = this.#buckets.get(number)
+    if (bucket === undefined) {
+      this.#buckets.set(number, (bucket = new Bucket(number)))
+      this.#place(bucket, this.#heap.length)
+    }
+    return (this.#latest = bucket)
+  }
+
+  #dropLatestIfEmpty(): void {
+    const latest = this.#latest
+    if (latest === undefined || latest.nextTimed !== latest) return
+    this.#latest = undefined
+    this.#drop(latest)
+  }
+
+  #drop(bucket: Bucket): void {
+    this.#buckets.delete(bucket.number)
+    const last = this.#heap.pop() as Bucket
+    if (last !== bucket) this.#place(last, bucket.at)
+  }
+
+  /** Puts a bucket into the heap, above or below a free place. */
+  #place(bucket: Bucket, free: number): void {
+    const heap = this.#heap
+    let at = free
+    for (;;) {
+      let other = at > 0 ? (heap[(at - 1) >> 1] as Bucket) : undefined
+      if (other === undefined || other.number < bucket.number) {
+        const [left, right] = [heap[2 * at + 1], heap[2 * at + 2]]
+        other = left !== undefined && right !== undefined && right.number < left.number ? right : left
+        if (other === undefined || other.number > bucket.number) break
+      }
+      const next = other.at
+      heap[(other.at = at)] = other
+      at = next
+    }
+    heap[(bucket.at = at)] = bucket
+  }
+}
