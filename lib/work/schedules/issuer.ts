@@ -2,16 +2,18 @@ import { describe } from '../../common/arguments.js'
 import { timeText } from '../../common/time/timetable.js'
 import type { Report } from '../../common/warnings.js'
 import type { PeerPort } from '../../peer/port.js'
+import { need } from '../../queue/capabilities.js'
 import type { Engine, NewJob } from '../../queue/engine.js'
 import { dueTimes, isAhead, type Moment } from './due-times.js'
-import { ExpiredJobs, isUnfinished } from './expired-jobs.js'
-import { encodeJob } from '../jobs/job.js'
+import { encodeJob, encodeOutcome } from '../jobs/job.js'
 import { keyedToken } from '../jobs/token.js'
 import type { Schedule, ScheduleStore } from './schedule-store.js'
 
 /** Most jobs of a schedule that are issued in one step, and most of their bytes. */
 const jobsMax = 100
 const jobsBytesMax = 256 << 10
+/** How long schedules share a count of running jobs. Counting takes time for each name in the queue. */
+const sharedMs = 1_000
 
 /**
  * Issues the jobs of a schedule. Its record contains the last time that has had a job. A peer raises that time and adds
@@ -21,13 +23,13 @@ export class Issuer {
   readonly #port: PeerPort
   readonly #engine: Engine
   readonly #store: ScheduleStore
-  readonly #expired: ExpiredJobs
+  /** The names with jobs that consumers hold, and when they were requested; unix milliseconds. */
+  #busy: { readonly atMs: number; readonly names: Promise<ReadonlySet<string>> } | undefined
 
   constructor(port: PeerPort, engine: Engine, store: ScheduleStore) {
     this.#port = port
     this.#engine = engine
     this.#store = store
-    this.#expired = new ExpiredJobs(port, engine)
   }
 
   /** Issues jobs that are due. Resolves to whether there were any; the schedule has to be read again then. */
@@ -72,7 +74,37 @@ export class Issuer {
     }
     // it may come from `runSchedule`, and would keep a schedule without overlap from going on
     if (token !== undefined && issuedAt <= nowMs - afterMs) times.set(token, issuedAt)
-    return this.#expired.remove(name, [...times.keys()], Math.max(...times.values()) + afterMs)
+    return this.#cancelUntaken(name, [...times.keys()], Math.max(...times.values()) + afterMs)
+  }
+
+  /** A worker drops the expired jobs that it takes. `expiredAt` is when the last of the jobs expired. */
+  async #cancelUntaken(name: string, tokens: readonly string[], expiredAt: number): Promise<void> {
+    const states = await Promise.all(tokens.map((token) => isUnfinished(this.#engine, token)))
+    const left = tokens.filter((_, at) => states[at])
+    // a job that began in time may finish. If none was held after the expiry, none can begin
+    if (left.length === 0 || (await this.#busyNames(expiredAt)).has(name)) return
+    // the job may have had attempts, so the outcome must not say that it was never executed
+    const outcome = encodeOutcome({
+      isDone: false,
+      peer: this.#port.name,
+      attempt: 1,
+      code: 'ERR_TIMEOUT',
+      record: undefined,
+      message: 'the job expired while it waited',
+    })
+    const control = need(this.#engine, 'control', 'a schedule')
+    await Promise.all(left.map((token) => control.cancel(token, outcome)))
+  }
+
+  #busyNames(sinceMs: number): Promise<ReadonlySet<string>> {
+    const atMs = this.#port.clock.wall()
+    const known = this.#busy
+    if (known !== undefined && known.atMs >= sinceMs && Math.abs(atMs - known.atMs) < sharedMs) return known.names
+    const names = this.#engine
+      .depths()
+      .then((depths) => new Set(depths.filter(({ running }) => running !== 0).map(({ service }) => service)))
+    this.#busy = { atMs, names }
+    return names
   }
 
   /** @param atMs the time of the job */
@@ -84,6 +116,12 @@ export class Issuer {
     const job = encodeJob({ from, key, attempts, backoffMs, ...times, trace: undefined, input, timeoutMs })
     return { token, service, bytes: job, delayMs: 0, priority, isKeyed: true }
   }
+}
+
+/** Whether a job waits, runs, or waits for its next attempt. */
+async function isUnfinished(engine: Engine, token: string): Promise<boolean> {
+  // in this order, as a job that ends in between has an outcome
+  return (await need(engine, 'control', 'a schedule').has(token)) && (await engine.outcome(token)) === undefined
 }
 
 function keyOf({ id, service }: Schedule, atMs: number): string {
