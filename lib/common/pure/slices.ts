@@ -35,14 +35,18 @@ export class Slices {
 
   /** Adds a task. A function is a single step, which enlarges the next slice. */
   add(work: Steps | (() => void), subject?: string): void {
+    if (typeof work === 'function') this.enlarge(1)
+    this.append(work, subject)
+    if (this.#first === this.#last) this.#spend()
+  }
+
+  /** Adds a task that neither begins at once nor enlarges a slice. */
+  append(work: Steps | (() => void), subject?: string): void {
     const task = { work, subject, next: undefined }
     if (subject !== undefined) this.#subjects.set(subject, (this.#subjects.get(subject) ?? 0) + 1)
-    if (typeof work === 'function') this.enlarge(1)
-    const before = this.#last
+    if (this.#last === undefined) this.#first = task
+    else this.#last.next = task
     this.#last = task
-    if (before !== undefined) return void (before.next = task)
-    this.#first = task
-    this.#spend()
   }
 
   /** Input has caused further work. If tasks wait, the next slice grows by as much, so that work cannot pile up. */
@@ -51,11 +55,11 @@ export class Slices {
   }
 
   /** Runs the next slice. */
-  run(): void {
-    this.#stepsLeft = thresholds.sliceSteps + this.#extraSteps
+  run(steps = thresholds.sliceSteps): void {
+    this.#stepsLeft = steps + this.#extraSteps
     this.#extraSteps = 0
     this.#spend()
-    this.#stepsLeft = Math.min(this.#stepsLeft, thresholds.sliceSteps)
+    this.#stepsLeft = Math.min(this.#stepsLeft, steps)
   }
 
   /** Runs all tasks to their end. */

@@ -1,12 +1,11 @@
 import { describe } from '../../common/arguments.js'
 import { createDebug } from '../../common/debug.js'
-import type { Clock } from '../../common/time/clock.js'
+import type { Turns } from '../../common/time/turns.js'
 import { type Timetable, timetableOf } from '../../common/time/timetable.js'
 import { TelepathineError } from '../../common/errors.js'
 import { need } from '../../queue/capabilities.js'
 import type { Engine, EngineRecord, EngineRecords, NewJob } from '../../queue/engine.js'
 import { identityName } from '../queues/queue-identity.js'
-import { inBatches } from './batches.js'
 import {
   decodeDefinition,
   decodeSchedule,
@@ -39,16 +38,16 @@ export interface Update {
 /** Reads and writes the schedules of a queue. It remembers them, so that each change is decoded once. */
 export class ScheduleStore {
   readonly #engine: Engine
-  readonly #clock: Clock
+  readonly #turns: Turns
   readonly #known = new Map<string, Schedule>()
   /** Ids changed here since the last update began. The next one reads them again: answers overtake each other. */
   #touched = new Set<string>()
   /** See `EngineRecords.changes`. */
   #mark: string | undefined
 
-  constructor(engine: Engine, clock: Clock) {
+  constructor(engine: Engine, turns: Turns) {
     this.#engine = engine
-    this.#clock = clock
+    this.#turns = turns
   }
 
   /** The schedules as they were last read or written. An object stays the same until its schedule changes. */
@@ -58,7 +57,7 @@ export class ScheduleStore {
 
   /** All schedules of the queue. */
   async all(): Promise<Schedule[]> {
-    const schedules = await inBatches(this.#clock, await this.#records.all(), (record) => this.#decode(record))
+    const schedules = await this.#turns.map(await this.#records.all(), (record) => this.#decode(record))
     return schedules.filter((schedule) => schedule !== undefined)
   }
 
@@ -72,7 +71,7 @@ export class ScheduleStore {
     const ids = changes?.names && [...new Set([...changes.names, ...touched])]
     const records = ids === undefined ? await this.#records.all() : await this.#recordsOf(ids)
     const missing = new Set(ids ?? this.#known.keys())
-    await inBatches(this.#clock, records, async (record) => {
+    await this.#turns.map(records, async (record) => {
       const schedule = await this.#decode(record)
       missing.delete(record.name)
       if (!this.#touched.has(record.name)) setOrDelete(this.#known, record.name, schedule)
@@ -89,7 +88,7 @@ export class ScheduleStore {
 
   async #recordsOf(ids: readonly string[]): Promise<EngineRecord[]> {
     const others = ids.filter((id) => id !== identityName)
-    const records = await inBatches(this.#clock, others, (id) => this.#records.get(id))
+    const records = await this.#turns.map(others, (id) => this.#records.get(id))
     return [...records, await this.#records.get(identityName)].filter((record) => record !== undefined)
   }
 

@@ -1,5 +1,6 @@
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../lib/common/time/clock.js'
+import { Turns } from '../../../lib/common/time/turns.js'
 import { deferred } from '../../../lib/common/async/wait.js'
 import { need } from '../../../lib/queue/capabilities.js'
 import type { Engine } from '../../../lib/queue/engine.js'
@@ -34,8 +35,8 @@ async function opened(t: Test, count: number, { reportsChanges = true } = {}) {
     },
   }
   if (!reportsChanges) delete counting.changes
-  const writer = new ScheduleStore(queue.engine, systemClock)
-  const reader = new ScheduleStore({ ...queue.engine, records: counting }, systemClock)
+  const writer = new ScheduleStore(queue.engine, new Turns(systemClock, 250))
+  const reader = new ScheduleStore({ ...queue.engine, records: counting }, new Turns(systemClock, 250))
   await Promise.all(Array.from({ length: count }, (_, i) => writer.write(`s${i}`, 0, record(1))))
   await reader.update()
   reads.count = 0
