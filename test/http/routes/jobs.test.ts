@@ -152,15 +152,17 @@ t.test('a task with select: all calls all workers', async (t) => {
   new Dispatcher(b).serve('name', () => {
     throw new Error('none')
   })
-  new Dispatcher(c).serve('name', () => new Promise(() => undefined))
+  new Dispatcher(c).serve('name', () => {
+    throw new TelepathineError('ERR_PEER_LOST', 'crashed')
+  })
   await new Dispatcher(a).waitFor('name', { count: 3 })
-  const all = { 'x-telepathine-select': 'all', 'x-telepathine-timeout-ms': '200' }
+  const all = { 'x-telepathine-select': 'all' }
   t.match(await ask(a, '/jobs/name', post(0, all)), {
     status: 200,
     json: {
       results: { [a.name]: 'a' },
       errors: { [b.name]: { code: 'ERR_HANDLER', message: 'none' } },
-      missing: [{ peer: c.name, reason: 'ERR_TIMEOUT' }],
+      missing: [{ peer: c.name, reason: 'ERR_PEER_LOST' }],
       complete: false,
     },
   })
@@ -173,7 +175,13 @@ t.test('a task with select: all calls all workers', async (t) => {
     lines.map(({ type }) => type),
     ['chunk', 'chunk', 'end'],
   )
-  t.match(lines.at(-1), { ok: true, complete: false, missing: [{ peer: c.name, reason: 'ERR_TIMEOUT' }] })
+  t.match(lines.at(-1), { ok: true, complete: false, missing: [{ peer: c.name, reason: 'ERR_PEER_LOST' }] })
+  new Dispatcher(c).serve('never', () => new Promise(() => undefined))
+  await new Dispatcher(a).waitFor('never')
+  t.match(await ask(a, '/jobs/never', post(0, { ...all, 'x-telepathine-timeout-ms': '1' })), {
+    status: 200,
+    json: { missing: [{ peer: c.name, reason: 'ERR_TIMEOUT' }], complete: false },
+  })
   t.match(await ask(a, '/jobs/nobody', post(0, all)), { status: 404 })
   t.match(await ask(a, '/jobs/name', post(0, { ...all, 'idempotency-key': 'k' })), { status: 400 })
 })
