@@ -67,7 +67,10 @@ t.test(
   { timeout: 50_000 },
   async (t) => {
     const refusal = wire(t)
-    if (refusal !== undefined) return void t.pass('skipped', { skip: `no network namespaces here: ${refusal}` })
+    if (refusal !== undefined) {
+      t.pass('skipped', { skip: `no network namespaces here: ${refusal}` })
+      return
+    }
     for (const name of names) await until(() => ip('-n', name, 'link', 'show', name).includes('state UP'))
     const [one, two] = await Promise.all(names.map((name) => machine(t, name, {})))
     const [from, to] = [one!.get('A')!, two!.get('A')!]

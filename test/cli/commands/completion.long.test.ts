@@ -31,7 +31,10 @@ t.test('zsh gets a script with every command', { timeout: 60_000 }, async (t) =>
       'compdef() { : }; _files() { print files }; _describe() { print names }\ncompadd() { print -r -- "$@" }'
     return execFileSync('zsh', ['-fc', `${stubs}\n${stdout}\n${state}\n_telepathine`], { encoding: 'utf8' }).trim()
   }
-  if (spawnSync('zsh', ['--version']).error) return void t.pass('zsh runs the script', { skip: 'zsh is missing' })
+  if (spawnSync('zsh', ['--version']).error) {
+    t.pass('zsh runs the script', { skip: 'zsh is missing' })
+    return
+  }
   t.equal(complete('mem'), 'names')
   t.equal(complete('--ver'), '-- --version --help')
   t.match(complete('get', ':1', '--p'), /^-- .*--peer/)

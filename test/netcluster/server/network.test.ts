@@ -84,7 +84,10 @@ t.test('servers find each other by multicast', async (t) => {
   const [A, B, C] = [await on(t, one, 'A'), await on(t, two, 'A'), await on(t, other, 'A')]
   const met = connected(A, B).then(() => 'met')
   const how = await Promise.race([met, warned])
-  if (how instanceof Error) return void t.pass('skipped', { skip: `no multicast here: ${how.message}` })
+  if (how instanceof Error) {
+    t.pass('skipped', { skip: `no multicast here: ${how.message}` })
+    return
+  }
   C.agent.emit('mine')
   t.strictSame(
     C.packets.map(({ event }) => event),
