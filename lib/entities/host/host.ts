@@ -1,3 +1,5 @@
+import { Deadlines } from '../../common/time/deadlines.js'
+import { ClockedSlices } from '../../common/time/clocked-slices.js'
 import { every } from '../../common/async/timers.js'
 import { sleep, within } from '../../common/async/wait.js'
 import { afterLong } from '../../common/time/clock.js'
@@ -20,15 +22,17 @@ import { MemoryStore } from '../store/memory-store.js'
 import type { Store, StoreEvents } from '../store/store.js'
 import { type Request, servicesOf } from '../wire.js'
 import { HostClock } from './host-clock.js'
-import { Idlers } from './idlers.js'
+import { idleSpanMs, type Instance } from './instance.js'
 import { Keeper } from './keeper.js'
-import { Pacer } from './pacer.js'
 import { graceMsDefault, type HostParts } from './parts.js'
 import { answer } from './requests.js'
 import { Shard } from './shard.js'
 import { reportAborted } from '../../peer/health/aborted.js'
 import { eventLastsMs } from '../../peer/health/problems.js'
 import { finished } from '../../peer/stop-registry.js'
+
+/** Most entities that a host closes or reopens in one turn of the event loop. */
+const entitiesPerSlice = 200
 
 /** How long a stop waits for hooks and for the hand-over, after the grace of the running calls. */
 const handOverMs = 10_000
@@ -89,8 +93,9 @@ export class EntityHost {
     const clock = new HostClock(port.clock)
     const { maxPayloadBytes, maxHeldBytes, stacks } = work.settings
     const type = definition.name
-    const pacer = new Pacer(clock)
-    const idlers = new Idlers(clock, pacer, definition.idleMs)
+    const slices = new ClockedSlices(clock, entitiesPerSlice)
+    const onIdle = (instance: Instance): void => slices.add(() => instance.closeIfIdle())
+    const idlers = new Deadlines(clock, onIdle, idleSpanMs(definition.idleMs))
     const aborted = (): void => reportAborted(port, 'calls', type, 1)
     const counts = { open: 0, waiting: 0, listeners: 0 }
     const host = {
@@ -104,7 +109,7 @@ export class EntityHost {
       heldBytes: new KeyLimit(maxHeldBytes),
       warn: (cause, remedy) => board.port.reporter.report({ code: 'ERR_OPTION', subject: cause, cause, remedy }),
       idlers,
-      pacer,
+      slices,
       pause: () => board.server.runner.pause(),
       report,
       aborted,

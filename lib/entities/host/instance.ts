@@ -3,6 +3,7 @@ import { isThenable } from '../../common/arguments.js'
 import { sleep } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
+import type { Timed } from '../../common/time/deadlines.js'
 import { runHandler } from '../../work/server/handler.js'
 import { hasExpired, Shedder } from '../../work/server/shedder.js'
 import type { Act } from '../definition.js'
@@ -10,7 +11,6 @@ import { pauseMs } from '../pause.js'
 import type { Loaded } from '../store/store.js'
 import { Turn } from '../turn.js'
 import { Answer, failed, labelOf, moved, refused, type Reply } from '../wire.js'
-import type { Idler } from './idlers.js'
 import { graceMsDefault, type Home } from './parts.js'
 import { errorReply, noResult, type Outcome, resultReply } from './replies.js'
 import { lostError, State } from './state.js'
@@ -21,9 +21,17 @@ type Admit = (answer: true | Reply | undefined) => void
 /** Holds an entity while it closes. */
 const closing = Object.assign(new Turn(() => undefined), { isFinished: true })
 
+/** Entities that become idle within this time share a run of the timer. So one closes up to this much late. */
+export function idleSpanMs(idleMs: number): number {
+  return Math.min(Math.ceil(idleMs / 100) || 1, 256)
+}
+
 /** A key that is in use. It runs one turn at a time, and opens and closes the entity for them. */
-export class Instance implements Idler {
-  idleGroup: Idler['idleGroup']
+export class Instance implements Timed {
+  /** When the host next checks whether the entity is idle. */
+  dueAt = Infinity
+  previousTimed: Timed | undefined
+  nextTimed: Timed | undefined
   readonly #home: Home
   readonly #key: string
   /** Undefined while the entity is closed. */
@@ -97,11 +105,11 @@ export class Instance implements Idler {
   }
 
   closeIfIdle(): void {
-    const { clock, definition, idlers } = this.#home.host
+    const { clock, definition } = this.#home.host
     const usedAt = this.#usedAt ?? 0
     if (this.#holder !== undefined || this.isBusy || this.isKept) return
     if (clock.now() >= usedAt + definition.idleMs) this.close()
-    else idlers.watch(this, usedAt)
+    else this.#watchIdle(usedAt)
   }
 
   // ---- the line
@@ -202,10 +210,19 @@ export class Instance implements Idler {
   }
 
   #used(): void {
-    const { clock, idlers } = this.#home.host
+    const { clock } = this.#home.host
     if (!this.#isOpen || this.#mustClose) return
     this.#usedAt = clock.now()
-    if (!this.isKept) idlers.watch(this, this.#usedAt)
+    if (!this.isKept) this.#watchIdle(this.#usedAt)
+  }
+
+  /** An earlier deadline stays, so that calls do not move timers. `closeIfIdle` then sets the next one. */
+  #watchIdle(usedAt: number): void {
+    if (this.nextTimed !== undefined) return
+    const { definition, idlers } = this.#home.host
+    const spanMs = idleSpanMs(definition.idleMs)
+    this.dueAt = Math.ceil((usedAt + definition.idleMs) / spanMs) * spanMs
+    idlers.add(this)
   }
 
   // ---- opening and closing

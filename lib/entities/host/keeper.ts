@@ -104,7 +104,7 @@ export class Keeper {
   /** Only the read of the state counts as a step, so a slow `open` hook holds up no other shard. */
   async #open(shard: Shard, key: string): Promise<void> {
     if (shard.instances.get(key)?.isKept === true) return
-    await new Promise<void>((resolve) => shard.host.pacer.add(resolve))
+    await shard.host.slices.next()
     const turn = new Turn('keep')
     const [outcome] = await this.#step(async () => {
       const isInUse = shard.instances.has(key)

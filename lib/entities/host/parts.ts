@@ -1,10 +1,10 @@
 import type { Clock } from '../../common/time/clock.js'
+import type { Deadlines, Timed } from '../../common/time/deadlines.js'
+import type { ClockedSlices } from '../../common/time/clocked-slices.js'
 import type { Definition } from '../definition.js'
 import type { KeyLimit } from '../key-limit.js'
 import type { EntitiesSettings } from '../options.js'
 import type { Ownership } from '../store/store.js'
-import type { Idlers } from './idlers.js'
-import type { Pacer } from './pacer.js'
 
 /** How long a method may go on after its abort, and how long a move or a hook may take. */
 export const graceMsDefault = 30_000
@@ -21,8 +21,9 @@ export interface HostParts {
   readonly counts: { open: number; waiting: number; listeners: number }
   /** The arguments of the waiting calls. */
   readonly heldBytes: KeyLimit
-  readonly idlers: Idlers
-  readonly pacer: Pacer
+  /** The open entities, by when their idle time may be over. */
+  readonly idlers: Pick<Deadlines<Timed & { closeIfIdle(): void }>, 'add' | 'remove'>
+  readonly slices: ClockedSlices
   /** If methods have blocked the event loop: resolves when it has turned. */
   readonly pause: () => Promise<void> | undefined
   /** Receives errors of hooks that no caller gets. */

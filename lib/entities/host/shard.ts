@@ -160,6 +160,6 @@ export class Shard implements Home {
   }
 
   #forEach(act: (instance: Instance) => void): void {
-    this.host.pacer.addEach(this.instances.values(), act)
+    this.host.slices.addEach(this.instances.values(), act)
   }
 }

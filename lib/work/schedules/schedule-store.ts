@@ -1,6 +1,6 @@
 import { describe } from '../../common/arguments.js'
 import { createDebug } from '../../common/debug.js'
-import type { Turns } from '../../common/time/turns.js'
+import type { ClockedSlices } from '../../common/time/clocked-slices.js'
 import { type Timetable, timetableOf } from '../../common/time/timetable.js'
 import { TelepathineError } from '../../common/errors.js'
 import { need } from '../../queue/capabilities.js'
@@ -38,16 +38,16 @@ export interface Update {
 /** Reads and writes the schedules of a queue. It remembers them, so that each change is decoded once. */
 export class ScheduleStore {
   readonly #engine: Engine
-  readonly #turns: Turns
+  readonly #slices: ClockedSlices
   readonly #known = new Map<string, Schedule>()
   /** Ids changed here since the last update began. The next one reads them again: answers overtake each other. */
   #touched = new Set<string>()
   /** See `EngineRecords.changes`. */
   #mark: string | undefined
 
-  constructor(engine: Engine, turns: Turns) {
+  constructor(engine: Engine, slices: ClockedSlices) {
     this.#engine = engine
-    this.#turns = turns
+    this.#slices = slices
   }
 
   /** The schedules as they were last read or written. An object stays the same until its schedule changes. */
@@ -57,7 +57,7 @@ export class ScheduleStore {
 
   /** All schedules of the queue. */
   async all(): Promise<Schedule[]> {
-    const schedules = await this.#turns.map(await this.#records.all(), (record) => this.#decode(record))
+    const schedules = await this.#slices.map(await this.#records.all(), (record) => this.#decode(record))
     return schedules.filter((schedule) => schedule !== undefined)
   }
 
@@ -71,7 +71,7 @@ export class ScheduleStore {
     const ids = changes?.names && [...new Set([...changes.names, ...touched])]
     const records = ids === undefined ? await this.#records.all() : await this.#recordsOf(ids)
     const missing = new Set(ids ?? this.#known.keys())
-    await this.#turns.map(records, async (record) => {
+    await this.#slices.map(records, async (record) => {
       const schedule = await this.#decode(record)
       missing.delete(record.name)
       if (!this.#touched.has(record.name)) setOrDelete(this.#known, record.name, schedule)
@@ -88,7 +88,7 @@ export class ScheduleStore {
 
   async #recordsOf(ids: readonly string[]): Promise<EngineRecord[]> {
     const others = ids.filter((id) => id !== identityName)
-    const records = await this.#turns.map(others, (id) => this.#records.get(id))
+    const records = await this.#slices.map(others, (id) => this.#records.get(id))
     return [...records, await this.#records.get(identityName)].filter((record) => record !== undefined)
   }
 

@@ -1,6 +1,6 @@
 import { describe, refuse } from '../../common/arguments.js'
 import { createDebug } from '../../common/debug.js'
-import { Turns } from '../../common/time/turns.js'
+import { ClockedSlices } from '../../common/time/clocked-slices.js'
 import { type Timetable, timetableOf, timeText, type When, whenOf } from '../../common/time/timetable.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Engine, NewJob } from '../../queue/engine.js'
@@ -48,7 +48,7 @@ interface Change {
 /** Changes schedules, and issues their jobs in time. Every peer with the queue does this. */
 export class Scheduler {
   readonly #parts: SchedulerParts
-  readonly #turns: Turns
+  readonly #slices: ClockedSlices
   readonly #store: ScheduleStore
   readonly #issuer: Issuer
   readonly #clock: ScheduleClock
@@ -66,8 +66,8 @@ export class Scheduler {
 
   constructor(parts: SchedulerParts) {
     this.#parts = parts
-    this.#turns = new Turns(parts.port.clock, schedulesPerTurn)
-    this.#store = new ScheduleStore(parts.engine, this.#turns)
+    this.#slices = new ClockedSlices(parts.port.clock, schedulesPerTurn)
+    this.#store = new ScheduleStore(parts.engine, this.#slices)
     this.#issuer = new Issuer(parts.port, parts.engine, this.#store)
     this.#clock = new ScheduleClock(parts.port.clock)
   }
@@ -150,7 +150,7 @@ export class Scheduler {
 
   async list(): Promise<ScheduleInfo[]> {
     const schedules = (await this.#store.all()).toSorted((a, b) => (a.id < b.id ? -1 : 1))
-    return this.#turns.map(schedules, (schedule) => this.#infoOf(schedule))
+    return this.#slices.map(schedules, (schedule) => this.#infoOf(schedule))
   }
 
   async #infoOf(schedule: Schedule): Promise<ScheduleInfo> {
@@ -248,7 +248,7 @@ export class Scheduler {
       if (rest !== undefined && rest.fromMs <= nowMs && nowMs < rest.untilMs) nextMs = Math.min(nextMs, rest.untilMs)
       else due.push(schedule.id)
     }
-    for (const atMs of await this.#turns.map(due, (id) => this.#issue(id))) nextMs = Math.min(nextMs, atMs)
+    for (const atMs of await this.#slices.map(due, (id) => this.#issue(id))) nextMs = Math.min(nextMs, atMs)
     this.#wakeIn(Math.min(beganAt + nextMs - nowMs, this.#updateAt) - clock.now())
   }
 
@@ -299,7 +299,7 @@ export class Scheduler {
     const remedy = 'keep the queue on storage that outlasts a restart'
     this.#parts.port.reporter.report({ code: 'ERR_QUEUE', subject: `lost queue ${this.#ownIdentity}`, cause, remedy })
     const { nowMs } = this.#clock.read()
-    await this.#turns.map([...this.#own.values()], (schedule) => {
+    await this.#slices.map([...this.#own.values()], (schedule) => {
       // another peer may have issued later times than this one has seen. A last time is rather repeated than lost
       const progress = schedule.timetable.next(nowMs) === undefined ? {} : passedOver(schedule, nowMs)
       return this.#store.write(schedule.id, 0, { ...schedule, ...progress })

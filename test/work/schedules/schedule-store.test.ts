@@ -1,6 +1,6 @@
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../lib/common/time/clock.js'
-import { Turns } from '../../../lib/common/time/turns.js'
+import { ClockedSlices } from '../../../lib/common/time/clocked-slices.js'
 import { deferred } from '../../../lib/common/async/wait.js'
 import { need } from '../../../lib/queue/capabilities.js'
 import type { Engine } from '../../../lib/queue/engine.js'
@@ -35,8 +35,8 @@ async function opened(t: Test, count: number, { reportsChanges = true } = {}) {
     },
   }
   if (!reportsChanges) delete counting.changes
-  const writer = new ScheduleStore(queue.engine, new Turns(systemClock, 250))
-  const reader = new ScheduleStore({ ...queue.engine, records: counting }, new Turns(systemClock, 250))
+  const writer = new ScheduleStore(queue.engine, new ClockedSlices(systemClock, 250))
+  const reader = new ScheduleStore({ ...queue.engine, records: counting }, new ClockedSlices(systemClock, 250))
   await Promise.all(Array.from({ length: count }, (_, i) => writer.write(`s${i}`, 0, record(1))))
   await reader.update()
   reads.count = 0

@@ -1,31 +1,31 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
-import { Turns } from '../../../lib/common/time/turns.js'
+import { ClockedSlices } from '../../../lib/common/time/clocked-slices.js'
 
 const all = Array.from({ length: 600 }, (_, i) => i)
 
 /** `counts` runs all turns. It resolves to the number of finished steps before the first turn, and after each. */
 function sample() {
   const [waiting, done] = [[] as (() => void)[], [] as number[]]
-  const turns = new Turns({ soon: (run) => (waiting.push(run), () => undefined) }, 200)
+  const slices = new ClockedSlices({ soon: (run) => (waiting.push(run), () => undefined) }, 200)
   const counts = async (): Promise<number[]> => {
     await nextTurn()
     const [count, turn] = [done.length, waiting.shift()]
     turn?.()
     return turn === undefined ? [count] : [count, ...(await counts())]
   }
-  return { turns, done, counts }
+  return { slices, done, counts }
 }
 
 t.test('steps run in order, a slice in each later turn', async (t) => {
-  const { turns, done, counts } = sample()
-  turns.addEach(all.slice(0, 300), (i) => done.push(i))
-  for (const i of all.slice(300)) turns.add(() => done.push(i))
+  const { slices, done, counts } = sample()
+  slices.addEach(all.slice(0, 300), (i) => done.push(i))
+  for (const i of all.slice(300)) slices.add(() => done.push(i))
   t.strictSame([await counts(), done], [[0, 200, 400, 600], all])
 })
 
 t.test('asynchronous steps take several turns, even if they resolve at once', async (t) => {
-  const { turns, done, counts } = sample()
-  const results = turns.map(all, async (i) => done.push(i) - 1)
+  const { slices, done, counts } = sample()
+  const results = slices.map(all, async (i) => done.push(i) - 1)
   t.strictSame([await counts(), await results], [[200, 400, 600], all])
 })

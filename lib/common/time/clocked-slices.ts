@@ -2,7 +2,7 @@ import { Slices, type Steps } from '../pure/slices.js'
 import type { Clock } from './clock.js'
 
 /** Runs {@link Slices} by a clock, one in each turn of the event loop. It serves owners that have no tick. */
-export class Turns {
+export class ClockedSlices {
   readonly #clock: Pick<Clock, 'soon'>
   readonly #stepsPerTurn: number
   readonly #slices = new Slices()
