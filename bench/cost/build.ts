@@ -7,6 +7,10 @@ import { releaseFolder } from '../lib/release.js'
 
 const top = join(import.meta.dirname, '../..')
 
+interface Manifest {
+  readonly inlinedDependencies: Readonly<Record<string, string>>
+}
+
 /** The paths of the measured program and of both packages. They are removed when this process ends. */
 export interface Builds {
   readonly probe: string
@@ -43,12 +47,14 @@ function bundle(sources: string, folder: string): string {
     cpSync(join(sources, name), join(folder, name), { recursive: true })
   }
   symlinkSync(join(top, 'node_modules'), join(folder, 'node_modules'))
-  const { inlinedDependencies } = manifestIn(top)
-  writeFileSync(join(folder, 'package.json'), JSON.stringify({ ...manifestIn(sources), inlinedDependencies }))
+  const manifest = manifestIn(sources)
+  const installed = Object.entries(manifestIn(top).inlinedDependencies)
+  const inlinedDependencies = Object.fromEntries(installed.filter(([name]) => name in manifest.inlinedDependencies))
+  writeFileSync(join(folder, 'package.json'), JSON.stringify({ ...manifest, inlinedDependencies }))
   execFileSync(process.execPath, ['--import', 'tsx', 'build/bundle.ts'], { cwd: folder, stdio: 'inherit' })
   return folder
 }
 
-function manifestIn(folder: string): Record<string, unknown> {
-  return JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as Record<string, unknown>
+function manifestIn(folder: string): Manifest {
+  return JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as Manifest
 }
