@@ -98,7 +98,7 @@ export class EntityHost {
     const idlers = new Deadlines(clock, onIdle, idleSpanMs(definition.idleMs))
     const aborted = (): void => reportAborted(port, 'calls', type, 1)
     const counts = { open: 0, waiting: 0, listeners: 0 }
-    const host = {
+    const host: HostParts = {
       clock,
       definition,
       settings,
