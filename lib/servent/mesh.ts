@@ -102,6 +102,10 @@ export class ServentMesh {
     return [...this.#peers.values()]
   }
 
+  get isStopped(): boolean {
+    return this.#isStopped
+  }
+
   /** Starts the peer and discovers the others, also those behind `seeds`. Rejects if the peer cannot bind. */
   async start(seeds: ReadonlySet<string>): Promise<void> {
     const { telepathine } = this
@@ -189,6 +193,11 @@ export class ServentMesh {
       throw new TelepathineError('ERR_PEER_LOST', `${peer.name} (${peer.id}) is gone`)
     }
     return this.#work.request(service, ['invoke', id, method, sent], { target: peer.name })
+  }
+
+  /** After a stall: resolves one turn after the recovery, when the jobs that waited for it have begun on this node. */
+  recovered(): Promise<void> | undefined {
+    return this.stalls.recovery()?.then(() => new Promise((resolve) => this.#port.clock.soon(resolve)))
   }
 
   /** Delivers the waiting events, and leaves the other servents. The peer of the cluster keeps running. */

@@ -292,7 +292,9 @@ export class Servent extends EventEmitter {
   async #close(mesh: ServentMesh): Promise<void> {
     this.#mesh = undefined
     this.#isListening = false
-    await Promise.all([this.#closing, mesh.stop()])
+    // Jobs that wait for the recovery from a stall go out first, or no other node would receive them.
+    const stopped = mesh.recovered()?.then(() => mesh.stop()) ?? mesh.stop()
+    await Promise.all([this.#closing, stopped])
     if (this.#givenPeer === undefined) await mesh.telepathine.stop()
     this.#emit('close')
   }
@@ -337,7 +339,7 @@ export class Servent extends EventEmitter {
     // Half of the time is left for the nodes that are known.
     const unanswered = mesh?.joinWait.isActive === true ? await mesh.joinWait.wait(ttlMs / 2) : []
     const leftMs = Math.max(1, ttlMs - (clock.now() - sinceMs))
-    if (mesh !== undefined && mesh === this.#mesh) {
+    if (mesh?.isStopped === false) {
       return [...(await mesh.ask(worker.name, sent, leftMs, onOutcome, expected)), ...unanswered]
     }
     const unasked = new Set([...this.#seeds, ...expected.map(({ name }) => name)])

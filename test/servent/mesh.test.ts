@@ -139,3 +139,14 @@ t.test('a servent that stood still holds its events, jobs and invocations back, 
     ['event', 'job', 'method'].map((what) => [what, { n: 1 }]),
   )
 })
+
+t.test('a job reaches the other nodes although its servent closes right after a stall', async (t) => {
+  const nodes = await Nodes.of(2)
+  const ran = new Set<number>()
+  const worker = nodes.workers('job', (index) => () => void ran.add(index))
+  nodes.telepathine(0).after(1, () => void worker.distribute().run())
+  nodes.sim.pause(0, 4_000)
+  await nodes.sim.run(4_020)
+  await Promise.all([nodes.servent(0).close(), nodes.sim.run(2_000)])
+  t.strictSame(ran, new Set([0, 1]))
+})
