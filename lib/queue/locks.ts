@@ -7,6 +7,7 @@ import { afterLong, type Clock } from '../common/time/clock.js'
 import { checkSignal, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
 import { TelepathineError } from '../common/errors.js'
+import { warnOnce } from '../common/warnings.js'
 import { need } from './capabilities.js'
 import type { Engine, EngineLock } from './engine.js'
 
@@ -135,4 +136,8 @@ function lockSettings(options: LockOptions): LockSettings {
 function checkName(name: unknown): void {
   const isName = typeof name === 'string' && name !== '' && Buffer.byteLength(name) <= nameBytesMax
   if (!isName) throw refuse('lock name', name, `a string of 1 to ${nameBytesMax} bytes`, 'ERR_KEY')
+  if (name.isWellFormed()) return
+  // Another encoding would let an earlier release hold the same lock at the same time.
+  const cause = `lock name should have no lone surrogate, got ${describe(name)}; names that differ only there can be one lock`
+  warnOnce('lock name', cause, 'ERR_KEY')
 }

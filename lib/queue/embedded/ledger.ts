@@ -232,7 +232,21 @@ export class Ledger {
     const job = this.#removeDeadLetter(token)
     if (job === undefined) return false
     this.#wait(token, job, firstAttempt, 0, now)
+    if (this.#waits.isUsed) for (const each of [token, ...this.#waits.waitersOf(token)]) this.#waitAgain(each, now)
     return true
+  }
+
+  /** Delays a ready job if a predecessor is open again. It would count as waiting until a worker took it. */
+  #waitAgain(token: string, now: number): void {
+    const job = this.#job(token)
+    const wait = job && this.#waits.get(token, job[2])
+    if (job === undefined || wait === undefined || wait.expiresAt === successorExpiry) return
+    const key: Key<'ready'> = ['ready', job[0], job[1], job[2]]
+    const row = this.#table.get(key)
+    if (row === undefined) return
+    this.#table.remove(key)
+    this.#counts.change(job[0], JobState.ready, -1)
+    this.#waitForOthers(token, job, row[1], wait, now)
   }
 
   /** Replaces a dead letter by an outcome. Returns the job's bytes; undefined if there is no such dead letter. */

@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { refuse } from '../../common/arguments.js'
 import { systemClock } from '../../common/time/clock.js'
+import { warnOnce } from '../../common/warnings.js'
 import type { Engine, EngineNotices, EngineTransactions } from '../engine.js'
 import { isPool } from './address.js'
 import { piecesOf } from './blobs.js'
@@ -71,6 +72,10 @@ export function transactionsOf(engine: Engine, installed: Installed, notices: En
         // because the callers waiting here may hold all its connections.
         if (checkStandby !== undefined) checkStandby()
         else await engine.putBlob(randomUUID(), new Uint8Array(1), true)
+        if (isBorrowed && !('on' in client)) {
+          const cause = 'client hides a cancelled wait for a standby, so a failover can lose its jobs'
+          warnOnce('standby of client', `${cause}: pass client only within a transaction`)
+        }
         return staged
       } catch (error) {
         throw queueError(error)

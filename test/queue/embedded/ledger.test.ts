@@ -198,3 +198,16 @@ t.test('a queue in another format is refused', (t) => {
   t.throws(() => ledger.check(), { code: 'ERR_QUEUE', message: /format 1, got null/ })
   t.end()
 })
+
+t.test('the jobs after a retried job count as delayed, until that has succeeded', async (t) => {
+  const ledger = new Ledger(new UndoableTable())
+  const take = (): HeldJob => ledger.take('s', 'me', 1)[0] as HeldJob
+  const after = { tokens: ['first'], expiresAt: Infinity }
+  inOne(ledger, () => ledger.add(job('first'), 0))
+  for (const token of ['retried', 'untaken']) inOne(ledger, () => ledger.add({ ...job(token), after }, 0))
+  for (let i = 0; i < 2; i++) inOne(ledger, () => ledger.bury(take(), new Uint8Array(1)))
+  for (const token of ['first', 'retried']) t.ok(inOne(ledger, () => ledger.revive(token, 0)))
+  t.match(ledger.depths(), [{ waiting: 1, delayed: 2 }])
+  inOne(ledger, () => ledger.finish(take(), Uint8Array.of(0x92, 1, 0xc3), 1_000))
+  t.match(ledger.depths(), [{ waiting: 2, delayed: 0 }])
+})

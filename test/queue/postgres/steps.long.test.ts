@@ -4,8 +4,10 @@ import t from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
 import { linksMax, sentBytesMax } from '../../../lib/queue/postgres/sql/define.js'
+import { transactionsOf } from '../../../lib/queue/postgres/transactions.js'
 import { jobArgument } from '../../../lib/queue/postgres/wire.js'
 import { until } from '../../fixtures/until.js'
+import { warningsOf } from '../../fixtures/warnings.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 import { after, failure, job, receiving, success, TestSchema } from './fixtures/engines.js'
 
@@ -34,6 +36,32 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     await client.query(schema.expand('begin; select from @.inbox for update'))
     const rows = await schema.sql<{ depths: unknown[] }>(`select * from @.depths('{}', null)`)
     t.strictSame(rows[0]?.depths.slice(1), [1, 1, 0, 0])
+  })
+
+  await t.test('count the jobs after a retried job as delayed, until that has succeeded', async (t) => {
+    const schema = newSchema()
+    const { engine } = await schema.open(t)
+    await engine.add(job('first'))
+    await schema.sql(`update @.jobs set state = 'dead'`)
+    for (const token of ['untaken', 'retried']) await engine.add(job(token, after('first')))
+    await schema.sql(`update @.jobs set state = 'dead' where token = 'retried'`)
+    for (const token of ['first', 'retried']) t.ok(await engine.revive(token))
+    t.notOk(await engine.revive('first'))
+    t.match(await engine.depths(), [{ waiting: 1, delayed: 2 }])
+    const received = await receiving(engine)
+    await engine.finish(await first(received), success)
+    await until(() => received.length === 3)
+  })
+
+  await t.test('warn if borrowed connections cannot confirm the commit of an adapter', async (t) => {
+    const schema = newSchema()
+    const { engine } = await schema.open(t)
+    const client = await schema.connect()
+    t.teardown(() => client.end())
+    const transactions = transactionsOf(engine, engine.setup, engine.notices)
+    const adapter = { query: (text: string, values: unknown[]) => client.query(text, values) }
+    t.strictSame(await warningsOf(() => transactions.add(client, job('a'), undefined)), [])
+    t.match(await warningsOf(() => transactions.add(adapter, job('b'), undefined)), [/a failover can lose/])
   })
   t.jobs = 4
 

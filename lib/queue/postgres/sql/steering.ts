@@ -10,6 +10,7 @@ import {
   isPaged,
   leaseMs,
   linkBytes,
+  neverMs,
   nextPage,
   rowsMax,
 } from './define.js'
@@ -110,6 +111,7 @@ begin
 end`,
 )
 
+/** Makes a dead letter a job again. It and the untaken jobs after it wait again for their open predecessors. */
 const revive = entry(
   'revive',
   `
@@ -119,6 +121,12 @@ begin
     update jobs set state = 'ready', attempt = 1, outcome = null
     where token = args->>'token' and ${isIn('dead')} returning service)
   select json_build_array('ready', service) from revived;
+  if not found then return; end if;
+  return query select * from promote#(array(select token from jobs
+    where token = any(array_append(array(select waiter::text from links where predecessor = args->>'token'
+        order by waiter limit ${rowsMax}), args->>'token'))
+      and ${isIn('ready')} and since is not null and expires is distinct from ${neverMs}
+    for update skip locked), true, ${clock});
 end`,
 )
 
