@@ -200,6 +200,10 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     warnIfOpen(this.settings, this.reporter)
   }
 
+  cancelStart(): void {
+    this.peerPort.startCancelled()
+  }
+
   drain(): void {
     this.#http?.drain()
   }

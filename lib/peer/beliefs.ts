@@ -21,6 +21,8 @@ export interface Believer {
   readonly clock: Clock
   readonly reporter: Reporter
   isRunning(): boolean
+  /** Makes `joined()` wait until the returned function is called. */
+  delayJoined(): () => void
   /** The stamp of a key's deletion by a believer; 0: none that is remembered. */
   deletionOf(key: string): number
   /** An own key has changed. */
@@ -61,10 +63,11 @@ export class Beliefs {
   /** Adopts matching keys from now on, and those known already. Returns a function that ends it. */
   add(pattern: string, handler: Believed): () => void {
     const off = this.#topics.add(pattern, handler)
+    const searched = compile(pattern) === undefined ? undefined : this.#believer.delayJoined()
     // Known keys are adopted in a microtask, so that the handler is not called before `add` returns.
     queueMicrotask(() => {
-      if (compile(pattern) === undefined) this.#reconsider(pattern)
-      else this.#reconsiderAll(this.#keysOf(this.#believer.gossip.peers('all')))
+      if (searched === undefined) this.#reconsider(pattern)
+      else this.#reconsiderAll(this.#keysOf(this.#believer.gossip.peers('all')), searched)
     })
     return off
   }
@@ -83,16 +86,17 @@ export class Beliefs {
     }
   }
 
-  #reconsiderAll(keys: Iterable<string | undefined>): void {
-    this.#slices.add(this.#reconsiderEach(keys))
+  #reconsiderAll(keys: Iterable<string | undefined>, done?: () => void): void {
+    this.#slices.add(this.#reconsiderEach(keys, done))
     this.#scheduleSlice()
   }
 
-  *#reconsiderEach(keys: Iterable<string | undefined>): Steps {
+  *#reconsiderEach(keys: Iterable<string | undefined>, done?: () => void): Steps {
     for (const key of keys) {
       if (key !== undefined) this.#reconsider(key)
       yield
     }
+    done?.()
   }
 
   #scheduleSlice(): void {

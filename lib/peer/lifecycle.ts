@@ -19,6 +19,8 @@ export interface LifecycleSteps {
   open(signal: AbortSignal): Promise<void>
   /** Starts timers and layers. */
   run(): void
+  /** A stop has come before {@link LifecycleSteps.run}. */
+  cancelStart(): void
   /** Reports the peer as not ready, while it still runs. */
   drain(): void
   readonly stops: StopRegistry
@@ -64,6 +66,8 @@ export class PeerLifecycle {
   #closed: Promise<void> = Promise.resolve()
   #ready = new Readiness<object>()
   #joined = new Readiness<object>()
+  /** What `joined()` still waits for: the copy of the cluster's state, and each {@link PeerLifecycle.delayJoined}. */
+  #joinWaits = new Set<'copy' | symbol>(['copy'])
 
   constructor(peer: Stoppable, steps: LifecycleSteps, announcer: Announcer, clock: Clock) {
     this.#peer = peer
@@ -100,12 +104,29 @@ export class PeerLifecycle {
 
   /** The peer holds what its cluster held. */
   hasJoined(): void {
-    this.#joined.resolve(this.#peer)
+    this.#endJoinWait('copy')
   }
 
   /** The peer has a new seed, so `joined()` waits again. */
   joinsAgain(): void {
+    this.#beginJoinWait('copy')
+  }
+
+  /** Makes `joined()` of a running peer wait until the returned function is called. */
+  delayJoined(): () => void {
+    const wait = Symbol()
+    if (this.isRunning) this.#beginJoinWait(wait)
+    return () => this.#endJoinWait(wait)
+  }
+
+  #beginJoinWait(wait: 'copy' | symbol): void {
+    this.#joinWaits.add(wait)
     this.#joined = this.#joined.renewed()
+  }
+
+  #endJoinWait(wait: 'copy' | symbol): void {
+    this.#joinWaits.delete(wait)
+    if (this.#joinWaits.size === 0) this.#joined.resolve(this.#peer)
   }
 
   start(callback?: (peer: never) => unknown): void {
@@ -208,6 +229,7 @@ export class PeerLifecycle {
       this.#state = { kind: 'stopping' }
       state.cancel.abort(error)
       this.#closed = state.begun.then(() => this.#close())
+      this.#steps.cancelStart()
     } else if (this.isRunning) {
       this.#state = { kind: 'stopping', departure: this.#departure }
       this.#closed = this.#close().then(() => {
@@ -230,6 +252,7 @@ export class PeerLifecycle {
   }
 
   #renewPromises(): void {
+    this.#joinWaits = new Set(['copy'])
     this.#ready = this.#ready.renewed()
     this.#joined = this.#joined.renewed()
   }

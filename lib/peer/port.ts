@@ -25,6 +25,8 @@ export const highWaterBytes = defaultLimits.highWaterBytes
 export interface PeerObserver {
   /** The peer runs: its name and incarnation are known. */
   started?(): void
+  /** The peer was stopped while it started. Neither `started` nor `stopping` is called. */
+  startCancelled?(): void
   /** The peer is about to stop: frames sent now still go out. */
   stopping?(): void
   /**
@@ -329,6 +331,10 @@ export class PeerPort {
   started(): void {
     this.#isRunning = true
     for (const observer of this.#observers) observer.started?.()
+  }
+
+  startCancelled(): void {
+    for (const observer of this.#observers) observer.startCancelled?.()
   }
 
   stopping(): void {

@@ -138,6 +138,6 @@ function checkName(name: unknown): void {
   if (!isName) throw refuse('lock name', name, `a string of 1 to ${nameBytesMax} bytes`, 'ERR_KEY')
   if (name.isWellFormed()) return
   // Another encoding would let an earlier release hold the same lock at the same time.
-  const cause = `lock name should have no lone surrogate, got ${describe(name)}; names that differ only there can be one lock`
+  const cause = `lock name should have no lone surrogate, got ${describe(name)}; such names can be one lock`
   warnOnce('lock name', cause, 'ERR_KEY')
 }

@@ -55,6 +55,10 @@ export class Discovery {
     return !this.#port.isRunning || !this.#port.hasJoined
   }
 
+  get hasMessages(): boolean {
+    return this.#messages.size > 0
+  }
+
   started(): void {
     if (this.#port.hasJoined) this.end()
   }

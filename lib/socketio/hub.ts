@@ -15,6 +15,8 @@ const advertName = 'io'
 const holdMs = 30_000
 /** How long a server that closes waits for the others to acknowledge its packets. */
 const closeMs = 10_000
+/** How long after its arrival a peer may have servers that are still unknown here. */
+const newcomerMs = 1_000
 const acknowledgeMs = 50
 const checkMs = 1_000
 
@@ -63,6 +65,8 @@ export class AdapterHub implements PeerObserver {
   /** Number of the first part for a new peer. It may be one that was forgotten here, and remembers the numbers. */
   #firstNumber = 1
   #startedAt = -Infinity
+  /** The peer that became alive last. */
+  #newcomer = { name: '', at: -Infinity }
   #isAdvertised = false
   #isStopped = false
   /** Whether a stop waits for acknowledgements. */
@@ -98,6 +102,13 @@ export class AdapterHub implements PeerObserver {
   /** When the peer last started, by its clock; -Infinity if this hub has seen no start. */
   get startedAt(): number {
     return this.#startedAt
+  }
+
+  /** Whether a live peer has just arrived, so that its servers may still be unknown. */
+  get hasNewcomer(): boolean {
+    const { name, at } = this.#newcomer
+    const { isRunning, state } = this.#port
+    return isRunning && this.clock.now() - at < newcomerMs && state.standing(name)?.state === 'alive'
   }
 
   open(server: LocalServer): void {
@@ -224,6 +235,17 @@ export class AdapterHub implements PeerObserver {
       .then(() => void (this.#isStopWaiting = false))
   }
 
+  startCancelled(): void {
+    if (!this.#discovery.hasMessages) return
+    this.#port.reporter.report({
+      code: 'ERR_STOPPED',
+      subject: 'Socket.IO start',
+      cause: 'this peer was stopped during its start, so its Socket.IO packets have reached no other peer',
+      remedy: 'await ready() before stop()',
+      lost: 'packets',
+    })
+  }
+
   stopping(): void {
     for (const peer of this.#remotes.values()) {
       if (peer.isAlive) for (const group of peer.servers.values()) this.#leftGroups.add(group)
@@ -243,6 +265,7 @@ export class AdapterHub implements PeerObserver {
   notices(batch: readonly Notice[]): void {
     for (const notice of batch) {
       if (notice.kind === 'joined') this.#discovery.end()
+      if (notice.kind === 'peer:start') this.#newcomer = { name: notice.peer, at: this.clock.now() }
       if (notice.kind === 'set') {
         if (userKey(notice.key) === undefined && systemName(notice.key) === advertName) this.#greet(notice.peer)
         continue

@@ -180,6 +180,7 @@ t.test('a value without room is adopted when there is room', async (t) => {
     peers: () => ['other'],
   }
   const beliefs = new Beliefs({
+    delayJoined: () => () => undefined,
     gossip: gossip as Gossip,
     clock: world.clock,
     isRunning: () => true,
@@ -293,5 +294,19 @@ t.test('a believer gives up its value for a later one that exceeds its limit', a
   a.set('mode', 'x'.repeat(5_000))
   await warningsOf(() => world.run(100))
   t.equal(b.get('mode'), undefined)
+  await world.stop()
+})
+
+t.test('joined() waits until a wildcard has adopted the known keys', async (t) => {
+  tune(t, true, { sliceSteps: 10 })
+  const world = new World()
+  const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
+  for (let i = 0; i < 100; i++) a.set(`flag:${i}`, i)
+  await world.run(1_000)
+  b.believe('flag:*')
+  t.equal(await world.settle(b.joined().then(() => b.keys().length)), 100)
+  b.believe('flag:*')
+  await world.settle(b.stop())
+  t.equal(await world.settle(b.start().joined()), b, 'a search that a stop has ended delays no later join')
   await world.stop()
 })

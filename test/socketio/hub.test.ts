@@ -298,3 +298,13 @@ t.test('a frame behind the leave message of a peer causes no warning at a later 
   t.strictSame(await warningsOf(() => Promise.all([sim.peers[0]!.stop(), sim.run(2_000)])), [])
   t.equal(leaves!.received.size, 0)
 })
+
+t.test('a stop during the start reports the packets that wait', async (t) => {
+  const [sim] = await setup(1)
+  for (const count of [0, 1]) {
+    const peer = sim.add()
+    new Listener(peer, 'early').publish(count)
+    const warnings = await warningsOf(() => Promise.all([peer.stop(), sim.run(1_000)]))
+    t.equal(warnings.filter((text) => text.includes('Socket.IO packets')).length, count)
+  }
+})

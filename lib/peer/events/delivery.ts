@@ -52,6 +52,7 @@ export class Delivery {
       gossip,
       clock,
       isRunning: () => parts.lifecycle.isRunning,
+      delayJoined: () => parts.lifecycle.delayJoined(),
       deletionOf: (key) => parts.deletionOf(key),
       wrote: () => parts.wrote(),
       adopted: (handlers, peer, key, value, deadline) => {

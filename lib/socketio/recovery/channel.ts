@@ -65,6 +65,11 @@ export class RecoveryChannel {
     return [...this.#answering].filter((uid) => live.has(uid))
   }
 
+  /** Whether no other server answers, and no new peer may be about to bring one. */
+  get staysAlone(): boolean {
+    return this.servers.length === 0 && !this.#hub.hasNewcomer
+  }
+
   /** Whether this server may not have met the others yet. */
   get isJoining(): boolean {
     return this.#hub.clock.now() - Math.max(this.#openedAt, this.#hub.startedAt) < joinMs

@@ -127,13 +127,13 @@ export class Recovery {
 
   /** Hands over the sessions of absent clients, and those of an `io.close()` that follows in this turn. */
   beforeStop(): Promise<void> | undefined {
-    const mayHandOver = this.#channel.servers.length > 0 && this.#adapter.sids.size > 0
+    const mayHandOver = !this.#channel.staysAlone && this.#adapter.sids.size > 0
     return mayHandOver ? Promise.resolve().then(() => this.#handOver()) : this.#handOver()
   }
 
   /** Gives the sessions of absent clients to another server. Returns undefined if there is nothing to wait for. */
   #handOver(): Promise<void> | undefined {
-    if (this.#channel.servers.length === 0 || (this.#away().length === 0 && !this.#transfers.isFetching)) {
+    if (this.#channel.staysAlone || (this.#away().length === 0 && !this.#transfers.isFetching)) {
       return this.#handover
     }
     return (this.#handover ??= this.#findSuccessor().finally(() => (this.#handover = undefined)))
@@ -192,8 +192,10 @@ export class Recovery {
       // the newest server is the last that a deploy replaces
       const successor = this.#channel.servers.findLast((uid) => !refusing.has(uid))
       const pids = this.#away().slice(0, batchMax)
-      if (successor === undefined || (pids.length === 0 && !this.#transfers.isFetching)) return
-      if (pids.length > 0) {
+      if (pids.length === 0 && !this.#transfers.isFetching) return
+      if (successor === undefined) {
+        if (refusing.size > 0 || this.#channel.staysAlone) return
+      } else if (pids.length > 0) {
         const answer = await this.#channel.request<boolean>(successor, 'take', pids)
         if (answer?.body === undefined) refusing.add(successor)
         if (answer?.body !== false) continue

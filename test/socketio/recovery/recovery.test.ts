@@ -4,7 +4,7 @@ import { Server } from 'socket.io'
 import t from 'tap'
 import { portOf } from '../../../lib/peer/port.js'
 import { createAdapter } from '../../../lib/socketio/index.js'
-import { type Options, VirtualClient, VirtualCluster, type VirtualServer } from './fixtures/virtual.js'
+import { type Options, VirtualClient, VirtualCluster, VirtualServer } from './fixtures/virtual.js'
 
 type Setup = [VirtualCluster, VirtualClient, VirtualServer, VirtualServer, VirtualServer]
 
@@ -397,4 +397,18 @@ t.test('a client recovers at a server whose peer has just started again and has 
   cluster.sim.heal()
   await cluster.sim.run(5_000)
   t.strictSame(outcome(client.read()), [0, 1])
+})
+
+t.test('the only server hands its sessions to a server whose peer has just joined', async (t) => {
+  const cluster = new VirtualCluster(1)
+  await cluster.sim.run(3_000)
+  const old = cluster.servers[0]!
+  const client = await cluster.connect(old)
+  await cluster.drop(client)
+  old.io.emit('news', 1)
+  const peer = cluster.sim.add()
+  await cluster.finish(peer.joined())
+  const successor = new VirtualServer(peer)
+  await cluster.finish(old.io.close())
+  t.strictSame(outcome(await cluster.connect(successor, client)), [0, 1])
 })
