@@ -96,12 +96,12 @@ export class Slices {
 export const keyBytesPerStep = 256
 let charged = 0
 
-/** The step that runs counts as so many more. */
+/** Counts further steps for the running step, so that expensive work ends its slice sooner. */
 export function charge(steps: number): void {
   charged += steps
 }
 
-/** A key of this size was read or written. A long one makes the step that runs count as several. */
+/** Charges for reading or writing a key, so that a slice of long keys does not block the event loop. */
 export function chargeKey(bytes: number): void {
   if (bytes >= keyBytesPerStep) charge(Math.floor(bytes / keyBytesPerStep))
 }

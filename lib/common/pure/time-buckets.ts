@@ -11,7 +11,7 @@ class Bucket implements Bucketed {
   previousTimed: Bucketed = this
   nextTimed: Bucketed = this
   readonly number: number
-  /** Its place in the heap. */
+  /** The bucket's index in the heap. */
   at = 0
 
   constructor(number: number) {
@@ -30,7 +30,7 @@ export class TimeBuckets<T extends Bucketed> {
   readonly #widthMs: number
   readonly #buckets = new Map<number, Bucket>()
   readonly #heap: Bucket[] = []
-  /** The bucket that was added to last. Only it may be empty: otherwise each call in a series would create a bucket. */
+  /** The bucket used last. It is kept when empty, or each call in a series would create a new bucket. */
   #latest: Bucket | undefined
 
   constructor(widthMs: number) {

@@ -33,7 +33,7 @@ export class ClockedSlices {
   async map<T, R>(items: readonly T[], act: (item: T) => Promise<R>): Promise<R[]> {
     const results: R[] = []
     for (let at = 0; at < items.length; at += this.#stepsPerTurn) {
-      // steps that resolve without input or output would all run in one turn
+      // Without this wait, steps that need no I/O would all run in one turn and block the event loop.
       if (at > 0) await this.next()
       results.push(...(await Promise.all(items.slice(at, at + this.#stepsPerTurn).map(act))))
     }

@@ -20,7 +20,7 @@ export class Deadlines<T extends Timed> {
   #wakeAt = Infinity
   #cancelTimer: (() => void) | undefined
 
-  /** @param bucketMs an integer; each run of the timer looks at the items of so long a time */
+  /** @param bucketMs the width of a bucket, an integer; each run of the timer scans whole buckets */
   constructor(clock: Clock, onDue: (item: T) => void, bucketMs = 256) {
     this.#items = new TimeBuckets(bucketMs)
     this.#clock = clock

@@ -36,7 +36,7 @@ const entitiesPerSlice = 200
 
 /** How long a stop waits for hooks and for the hand-over, after the grace of the running calls. */
 const handOverMs = 10_000
-/** The part of that time for the `close` hooks of entities whose methods were given up. */
+/** The part of `handOverMs` for the `close` hooks of entities whose methods were given up. */
 const lateHooksMs = 1_000
 /** How long a stop then waits for the last replies, and for the removal of the lease. */
 const partingMs = 1_000
@@ -58,8 +58,9 @@ export interface HostSetup {
 class RetiredHosts extends Set<EntityHost> {}
 
 /**
- * Hosts the entities of one type from one start of the peer to its stop. It claims a proposed shard on demand,
- * and releases those of other hosts. A `Shard` has an `Instance` for each open key, and that has a `State`.
+ * Hosts the entities of one type from one start of the peer to its stop. It claims a proposed shard on demand, and
+ * releases the shards that are proposed for other hosts. A `Shard` has an `Instance` for each open key, and an open
+ * instance has a `State`.
  */
 export class EntityHost {
   readonly #setup: HostSetup
@@ -80,7 +81,7 @@ export class EntityHost {
   #hosts: unknown
   #isRebalancing = false
   readonly #ended = new AbortController()
-  /** The hosts of all types on this peer that stop. */
+  /** This peer's stopping hosts, of all entity types. */
   readonly #retired: Set<EntityHost>
   #isRetired = false
   #graceEndsAt = Infinity
@@ -141,12 +142,15 @@ export class EntityHost {
     return { open, waiting, listeners, shards: this.#shards.size }
   }
 
-  /** Whether a method runs, or a call waits for one or for its write. */
+  /** Whether a method runs, or a call waits for its turn or for its write. */
   get isBusy(): boolean {
     return this.#parts.counts.waiting > 0 || [...this.#shards.values()].some(({ isBusy }) => isBusy)
   }
 
-  /** Passes the shards to other hosts as their methods finish. Without any, it keeps them for the work of this peer. */
+  /**
+   * Passes each shard to another host once its methods finish. If no other host exists, the shards stay here to serve
+   * this peer's remaining work.
+   */
   retire(): void {
     if (this.#isRetired) return
     const { placement } = this.#setup
@@ -179,7 +183,8 @@ export class EntityHost {
     return outsideHandler(() => {
       this.#graceEndsAt = Math.min(this.#graceEndsAt, this.#clock.now() + graceMs)
       this.#limit(graceMs)
-      // a shard leaves only when all its entities have closed, and without a queue its states would be lost
+      // Hanging hooks are given up. A shard moves only once all its entities have closed, and without a queue the
+      // states of an unmoved shard are lost.
       afterLong(this.#clock, graceMs + hooksMs, () => void this.#releaseAll(0))
       return (this.#stopped ??= this.#stop(storeMs))
     })
@@ -191,7 +196,7 @@ export class EntityHost {
     return this.stop(graceMs, Math.min(lateHooksMs, limitMs / 9), Math.max(handOverMs, limitMs))
   }
 
-  /** The peer stops now. */
+  /** Ends the host at once, without a hand-over, because the peer stops now. */
   halt(): void {
     if (this.#ended.signal.aborted) return
     this.#isRetired = true
@@ -206,7 +211,8 @@ export class EntityHost {
     const { signal } = this.#ended
     const hadShards = this.#shards.size > 0
     const leftMs = (): number => Math.max(0, this.#graceEndsAt - this.#clock.now())
-    // A method may call entities of other types that stop in this turn. So the last hosts go together.
+    // A method may call entities of another type that stops in the same turn. So the last host of a type waits until no
+    // stopping host of this peer is busy.
     await Promise.resolve()
     const isNeeded = (): boolean => !placement.hasHost && [...this.#retired].some(({ isBusy }) => isBusy)
     await finished(port.clock, isNeeded, () => signal.aborted || leftMs() === 0)
@@ -360,7 +366,7 @@ export class EntityHost {
     const { endpoints } = this.#setup.placement
     if (endpoints === this.#hosts) return
     this.#hosts = endpoints
-    // the roster is in the middle of a change
+    // Rebalancing waits for a later turn, because the roster is in the middle of a change.
     if (!this.#isRebalancing) outsideHandler(() => this.#clock.soon(() => this.#rebalance()))
     this.#isRebalancing = true
   }
@@ -373,7 +379,10 @@ export class EntityHost {
     this.#reportOtherQueue()
   }
 
-  /** Advertises since when its queue is in use. A host with another queue stands by for good, as its states differ. */
+  /**
+   * Advertises since when this host's queue is in use. A host with another queue stands by for good, as its states
+   * differ.
+   */
   #rank(advert: HostAdvert): void {
     const { placement } = this.#setup
     const since = placement.counts(advert) ? Math.min(advert.since, placement.since) : standingBy

@@ -18,10 +18,10 @@ import { lostError, State } from './state.js'
 /** Ends the wait of a turn: it has the entity (true), is refused, or must ask the next instance (undefined). */
 type Admit = (answer: true | Reply | undefined) => void
 
-/** Holds an entity while it closes. */
+/** A placeholder turn that holds an entity while it closes, so that no call begins. */
 const closing = Object.assign(new Turn(() => undefined), { isFinished: true })
 
-/** Entities that become idle within this time share a run of the timer. So one closes up to this much late. */
+/** Entities that become idle within this time share a timer run, so an entity may close this much late. */
 export function idleSpanMs(idleMs: number): number {
   return Math.min(Math.ceil(idleMs / 100) || 1, 256)
 }
@@ -42,10 +42,10 @@ export class Instance implements Timed {
   #holder: Turn | undefined
   /** The waiting turns, oldest first. */
   #line: Map<Turn, Admit> | undefined
-  /** By method, while its calls expire. */
+  /** A shedder for each method whose calls are expiring. */
   #shedders: Map<Turn['act'], Shedder> | undefined
   #lastArrivalAt = -Infinity
-  /** Undefined until the entity has opened. */
+  /** When the entity was last used; undefined until it has opened. */
   #usedAt: number | undefined
   /** Ends the wait for the running turn. */
   #giveUp: (() => void) | undefined
@@ -65,7 +65,7 @@ export class Instance implements Timed {
     return this.#state?.isKept === true
   }
 
-  /** Whether a call has it, or a change is being stored. */
+  /** Whether a call holds the entity, or a change is being stored. */
   get isBusy(): boolean {
     return this.#holder?.isCall === true || this.#state?.written !== undefined
   }
@@ -74,11 +74,11 @@ export class Instance implements Timed {
     return labelOf(this.#home.host.definition.name, this.#key)
   }
 
-  /** Runs a turn after the earlier ones. Undefined means that it was not begun, because the shard closes. */
+  /** Runs a turn after all earlier turns. Undefined means that the turn never began, because the shard is closing. */
   call(turn: Turn): Outcome | Promise<Outcome | undefined> {
     this.#lastArrivalAt = turn.service?.lastArrivalAt ?? this.#lastArrivalAt
     if (this.#holder !== undefined) return this.#refusal(turn) ?? this.#callInLine(turn)
-    // it may have waited for a blocked event loop
+    // Even a call that finds the entity free may be stale, after waiting for a blocked event loop.
     if (this.#mustShed(turn, turn.beganAt)) return this.#shed()
     this.#holder = turn
     return this.#take(turn)
@@ -130,7 +130,7 @@ export class Instance implements Timed {
     return refused('ERR_BUSY', `maxHeldBytes is ${maxHeldBytes}, and the waiting calls of ${definition.name} fill it`)
   }
 
-  /** Each turn goes on in its own async context. */
+  /** Waits in line through a promise, so that the turn runs in its own async context and not in its predecessor's. */
   async #callInLine(turn: Turn): Promise<Outcome | undefined> {
     const { counts, heldBytes } = this.#home.host
     const line = (this.#line ??= new Map())
@@ -162,7 +162,7 @@ export class Instance implements Timed {
     return outcome instanceof Promise ? outcome.then((late) => this.#leave(turn, late)) : this.#leave(turn, outcome)
   }
 
-  /** Passes the entity on. The outcome waits until the state that the turn has seen is stored. */
+  /** Passes the entity to the next turn. The outcome waits until the state that the turn has seen is stored. */
   #leave(turn: Turn, outcome: Outcome): Outcome | Promise<Outcome> {
     const stored = turn.isFinished ? (this.#state as State).whenStored(outcome) : outcome
     if (turn.isFinished) this.#measure(turn)
@@ -249,7 +249,10 @@ export class Instance implements Timed {
     )
   }
 
-  /** Removes the state after the `close` hook, which could store it again. Opens nothing: the state may be bad. */
+  /**
+   * Removes the state after the `close` hook, which could store it again. The entity is not opened, because a broken
+   * state would prevent its own deletion.
+   */
   async #delete(turn: Turn): Promise<Outcome> {
     const { ownership } = this.#home
     if (turn.isAborted || this.#mustClose) return moved
@@ -269,7 +272,9 @@ export class Instance implements Timed {
     }
   }
 
-  /** Tries as long as a caller waits. The keeper has one try, and comes again. */
+  /**
+   * Loads the state, and retries while a caller waits. The keeper's turn ends at an error: the keeper retries later.
+   */
   async #load(turn: Turn): Promise<Loaded | Reply> {
     const { ownership, host } = this.#home
     const beganAt = host.clock.now()
@@ -287,7 +292,7 @@ export class Instance implements Timed {
     return moved
   }
 
-  /** Resolves to the failure, if there is one. */
+  /** Opens the entity: migrates its state and runs the `open` hook. Resolves to the failure, if there is one. */
   async #open({ chain, isCall }: Turn, loaded: Loaded): Promise<Outcome | undefined> {
     const { host } = this.#home
     const { version, open } = host.definition
@@ -305,7 +310,7 @@ export class Instance implements Timed {
     const hasHook = open !== undefined || storedVersion !== version
     const hook: Turn = new Turn(async (entity) => {
       await state.migrate(hook)
-      // an async migrate may have been given up
+      // The turn may have been given up during an async `migrate`. The `open` hook must not run then.
       if (hook.isFinished) return
       await open?.(entity)
       if (state.running === hook) this.#isOpen = true
@@ -340,7 +345,7 @@ export class Instance implements Timed {
     state.isLost = true
   }
 
-  /** The turns that still wait open the entity again. */
+  /** Closes the entity. If turns still wait and the shard stays, the next turn opens the entity again. */
   async #close(): Promise<void> {
     const home = this.#home
     this.#holder = closing
@@ -348,7 +353,7 @@ export class Instance implements Timed {
     if (this.#state !== undefined) await this.#shut()
     if (this.isKept && !home.isClosing) {
       home.needsKeeper = true
-      // one that cannot open is tried at the next regular look
+      // An entity that failed to open waits for the keeper's next regular look, or it would be retried in a tight loop.
       if (this.#usedAt !== undefined) home.host.keptClosed()
     }
     this.#state = this.#usedAt = undefined
@@ -361,7 +366,7 @@ export class Instance implements Timed {
   // ---- the user's code
 
   #run(turn: Turn): Outcome | Promise<Outcome> {
-    // a nested call would wait for the place that its caller holds
+    // A nested call bypasses the throttle, where it could wait for ever for the place that its own caller holds.
     const { service, chain } = turn
     return service?.throttle.isOn === true && chain.length === 0
       ? this.#runThrottled(turn, service)
@@ -388,14 +393,14 @@ export class Instance implements Timed {
   /** Resolves to the failure, if there is one, once the changes of the hook are stored. */
   async #runHook(hook: Turn, reports: boolean): Promise<Outcome | undefined> {
     const cancel = this.#home.host.clock.after(graceMsDefault, () => this.abandon())
-    // A hook belongs to the entity, and its timers outlast the call that opens or closes it.
+    // A hook runs outside the caller's async context, because timers that the hook sets outlast the call.
     const outcome = await outsideRequest(() => this.#execute(hook, reports))
     cancel()
     const stored = await (this.#state as State).whenStored(outcome)
     return stored === noResult ? undefined : stored
   }
 
-  /** @param reports whether no caller gets what it throws */
+  /** @param reports whether to report what the turn throws, because no caller receives it */
   #execute(turn: Turn, reports: boolean): Outcome | Promise<Outcome> {
     const state = this.#state as State
     state.running = turn
@@ -430,7 +435,7 @@ export class Instance implements Timed {
   #returned(turn: Turn, result: unknown, reports: boolean): Outcome {
     const state = this.#finish(turn)
     try {
-      // the caller of an aborted turn is gone, unless the entity was lost
+      // An aborted turn stores nothing. Its caller still waits only if the entity was lost, so the reply says that.
       if (turn.isAborted) return state.lostReply()
       state.checkStrayCopy(turn)
       const reply = resultReply(this.#home.host, result)
@@ -447,7 +452,7 @@ export class Instance implements Timed {
     turn.hasThrown = true
     turn.clear()
     if (reports) this.#home.host.report(thrown)
-    // an error shows the state as a result does
+    // An error can reveal the state like a result, so a host that has lost the entity must not return it.
     return state.isValid() ? errorReply(this.#home.host, thrown) : state.lostReply()
   }
 

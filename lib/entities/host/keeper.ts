@@ -7,7 +7,7 @@ import type { Shard } from './shard.js'
 
 /** Longest time between two reads of the kept shards. Each read also retries the openings that have failed. */
 const intervalMs = 5_000
-/** Delay after a wake-up, so that a burst of them causes one read. */
+/** Delay after a wake-up, so that a burst of wake-ups causes one read. */
 const gatherMs = 10
 /** Most steps that use the store at a time: enough to share requests, and few enough for calls to get in between. */
 const stepsMax = 128
@@ -22,11 +22,13 @@ export interface KeeperParts {
   readonly locate: (shard: number) => Promise<Shard | string | undefined>
 }
 
-/** Opens the entities that are kept open, without a call. Removes the marks of keys and shards that need it no more. */
+/**
+ * Opens the entities that are kept open, without a call. Removes the marks of keys and shards that are no longer kept.
+ */
 export class Keeper {
   readonly #parts: KeeperParts
   readonly #steps = new TransferLimit(stepsMax)
-  /** The shards whose entities it is opening. */
+  /** The shards whose entities the keeper is opening. */
   readonly #visited = new Set<Shard>()
   #dueAt = Infinity
   #wokenAt = 0
@@ -113,7 +115,7 @@ export class Keeper {
       if (!isInUse) await Promise.race([loaded, opened])
       return [opened]
     })
-    // an entity that is not kept may have been the last one in the list
+    // The shard needs another visit: to retry a failed opening, or to remove its mark if no kept entity is left.
     if ((await outcome) !== noResult || shard.instances.get(key)?.isKept !== true) shard.needsKeeper = true
   }
 

@@ -19,7 +19,7 @@ export interface HostParts {
   /** Whether callers receive the stacks of errors. */
   readonly stacks: boolean
   readonly counts: { open: number; waiting: number; listeners: number }
-  /** The arguments of the waiting calls. */
+  /** The size of the waiting calls' arguments, by key. */
   readonly heldBytes: KeyLimit
   /** The open entities, by when their idle time may be over. */
   readonly idlers: Pick<Deadlines<Timed & { closeIfIdle(): void }>, 'add' | 'remove'>
@@ -41,7 +41,7 @@ export interface Home {
   readonly ownership: Ownership
   /** Whether the shard is given up, so that each entity closes after its present call. */
   readonly isClosing: boolean
-  /** Whether the keeper must compare the open entities with the stored list of the kept ones. */
+  /** Whether the keeper must compare the open entities with the stored list of kept entities. */
   needsKeeper: boolean
   publish(key: string, event: Uint8Array): void
   /** Events of this key may be missing: its listeners connect again and call `onMissed`. */

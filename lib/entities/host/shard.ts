@@ -38,8 +38,8 @@ export class Shard implements Home {
   }
 
   /**
-   * Whether it takes a call. While it closes, one of its methods may wait for a call that needs another of its
-   * entities. So it takes the calls of methods until none of its own methods waits for a call.
+   * Whether the shard accepts a call. A closing shard accepts nested calls while any of its methods waits for a call.
+   * That call may need another entity of this shard, and refusing it would deadlock the closing.
    */
   isOpen(isNested = false): boolean {
     if (!this.ownership.isValid()) return false

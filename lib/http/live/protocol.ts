@@ -241,7 +241,7 @@ export interface RumourRow {
   readonly verdict: 'suspect' | 'dead' | 'alive'
   /** When it was sent, approximately. */
   readonly at: number
-  /** Whether the suspicion is still valid. A later sign of life from the peer ends that. */
+  /** Whether the verdict is still valid. A later sign of life from the peer ends that. */
   readonly stands: boolean
 }
 

@@ -66,7 +66,7 @@ interface Schema {
   ]
   /** A predecessor without a final outcome. */
   needs: [[token: string, predecessor: string], true]
-  /** The same, for the step that stores that outcome. */
+  /** The reverse index of `needs`, for the step that stores the predecessor's outcome. */
   frees: [[predecessor: string, token: string], true]
 
   // dedupe-table.ts

@@ -78,7 +78,7 @@ function newWorker(options: WorkerOptions): Worker {
   const program = packagedProgram('queue/thread/main.js')
   let load = `import(${JSON.stringify(program.href)})`
   if (program.pathname.endsWith('.ts')) {
-    // webpack would look for a literal name, and refuse the package without it
+    // The name is computed, because webpack would resolve a literal name and fail where `tsx` is not installed.
     const loader = JSON.stringify(import.meta.resolve(['tsx', 'esm/api'].join('/')))
     load = `import(${loader}).then(({ register }) => { register(); return ${load} })`
   }
@@ -258,13 +258,13 @@ export class ThreadClient {
       ['stopConsuming', this.#consumers],
       ['stopWatching', this.#watches],
     ] as const) {
-      // a copy, as each moves to a new serial
+      // Iterates over a copy, because each subscription moves to a new serial in the map.
       const subscriptions = [...all.values()]
       for (const subscription of subscriptions) {
         void this.#persist(worker, async () => {
           if (all.get(subscription.serial) !== subscription) return
           await this.#subscribe(all, subscription)
-          // it was ended meanwhile
+          // The subscription may have been ended during the request, and must then end in the thread too.
           if (all.get(subscription.serial) !== subscription) {
             await this.#request(endMethod, subscription.serial)
           }
@@ -342,7 +342,7 @@ export class ThreadClient {
       case 'outcome':
         return this.#watches.get(report.watch)?.listener(report.outcome)
       case 'cancelled':
-        // after the callers have acted on earlier answers about the job
+        // Waits a turn, so that callers first act on earlier answers about the job.
         return void setImmediate(() => {
           for (const listener of this.#cancelListeners) listener(report.delivery)
         })

@@ -54,7 +54,7 @@ export class Issuer {
       return this.job(schedule, keyedToken(name, key), key, at)
     })
     const last = { token: jobs.at(-1)?.token ?? schedule.token, issuedAt: times.at(-1) ?? schedule.issuedAt }
-    // if another peer was faster, it has issued them
+    // A conflict needs no retry: the peer that wrote first has issued these jobs.
     await this.#store.write(id, revision, { ...schedule, ...due.progress, ...last }, jobs)
     return true
   }
@@ -72,12 +72,12 @@ export class Issuer {
     for (let at = timetable.next(lastMs - afterMs); at !== undefined && at <= untilMs; at = timetable.next(at)) {
       if (times.set(keyedToken(name, keyOf(schedule, at)), at).size === jobsMax) break
     }
-    // it may come from `runSchedule`, and would keep a schedule without overlap from going on
+    // The last job may come from `runSchedule`. If it stayed, it would block a schedule that allows no overlap.
     if (token !== undefined && issuedAt <= nowMs - afterMs) times.set(token, issuedAt)
     return this.#cancelUntaken(name, [...times.keys()], Math.max(...times.values()) + afterMs)
   }
 
-  /** A worker drops the expired jobs that it takes. `expiredAt` is when the last of the jobs expired. */
+  /** Cancels expired jobs that no worker has taken. `expiredAt` is when the last of the jobs expired. */
   async #cancelUntaken(name: string, tokens: readonly string[], expiredAt: number): Promise<void> {
     const states = await Promise.all(tokens.map((token) => isUnfinished(this.#engine, token)))
     const left = tokens.filter((_, at) => states[at])
@@ -120,7 +120,7 @@ export class Issuer {
 
 /** Whether a job waits, runs, or waits for its next attempt. */
 async function isUnfinished(engine: Engine, token: string): Promise<boolean> {
-  // in this order, as a job that ends in between has an outcome
+  // The outcome is read last, so that a job that ends between the two reads counts as finished.
   return (await need(engine, 'control', 'a schedule').has(token)) && (await engine.outcome(token)) === undefined
 }
 

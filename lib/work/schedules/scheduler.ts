@@ -129,7 +129,7 @@ export class Scheduler {
       isId(id) &&
       this.#change(id, (known, { nowMs }) => {
         if (known === undefined || known.isPaused === isPaused) return undefined
-        // what passed during the pause was not missed
+        // Times that passed during the pause do not count as missed, so they get no jobs.
         return { record: { ...known, ...(!isPaused && passedOver(known, nowMs)), isPaused } }
       })
     )
@@ -300,7 +300,8 @@ export class Scheduler {
     this.#parts.port.reporter.report({ code: 'ERR_QUEUE', subject: `lost queue ${this.#ownIdentity}`, cause, remedy })
     const { nowMs } = this.#clock.read()
     await this.#slices.map([...this.#own.values()], (schedule) => {
-      // another peer may have issued later times than this one has seen. A last time is rather repeated than lost
+      // Past times are skipped, because another peer may have issued them. A schedule's final time is kept: repeating
+      // it is better than losing it.
       const progress = schedule.timetable.next(nowMs) === undefined ? {} : passedOver(schedule, nowMs)
       return this.#store.write(schedule.id, 0, { ...schedule, ...progress })
     })
