@@ -12,8 +12,8 @@ const mutators = /^(set.*|add|delete|clear|pop|shift|splice|sort|reverse)$/
  */
 export class StrayCopy {
   readonly value: unknown
-  /** Whether the method has changed a part that no setter can watch: bytes, an array's length, objects in a Set. */
-  hasBlindSpot = false
+  /** Whether the copy lacked a change of the method when other code got it. */
+  isStale = false
   #isWritten = false
   /**
    * Fields that only the method's copy has. This copy has them as hidden fields, so that a `delete` can be detected.
@@ -37,16 +37,15 @@ export class StrayCopy {
   }
 
   #watch(own: unknown, changed: unknown): void {
-    if (!isObject(own) || isDeepStrictEqual(own, changed)) return
-    if (ArrayBuffer.isView(own)) return void (this.hasBlindSpot = true)
-    if (Array.isArray(own) && Array.isArray(changed) && own.length !== changed.length) this.hasBlindSpot = true
+    if (isDeepStrictEqual(own, changed)) return
+    this.isStale = true
+    if (!isObject(own) || ArrayBuffer.isView(own)) return
     const note = (): void => void (this.#isWritten = true)
     const other = (isObject(changed) ? changed : {}) as Fields
     const isPlain = Object.getPrototypeOf(own) === Object.prototype
     for (const name of Object.getOwnPropertyNames(Object.getPrototypeOf(own) ?? {}))
       if (mutators.test(name)) Object.defineProperty(own, name, { value: note, configurable: true })
     if (own instanceof Map && changed instanceof Map) for (const [key, part] of own) this.#watch(part, changed.get(key))
-    if (own instanceof Set && [...own].some(isObject)) this.hasBlindSpot = true
     for (const [name, part] of Object.entries(own)) {
       if (isDeepStrictEqual(part, other[name])) continue
       Object.defineProperty(own, name, { get: () => part as unknown, set: note })

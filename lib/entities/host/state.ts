@@ -142,10 +142,10 @@ export class State {
     if (strayCopy === undefined) return
     if (!strayCopy.isWritten && this.#isUnchanged(strayCopy.value)) {
       // This is only a warning, because the code may be a timer that just reads the state.
-      if (!strayCopy.hasBlindSpot) return
+      if (!strayCopy.isStale) return
       const { definition, warn } = this.home.host
       const what = `code outside the async context of a method of ${definition.name} got the state without its changes`
-      return warn(`${what}; a write that restores a Buffer or a length there is dropped`, strayRemedy)
+      return warn(`${what}; that is right for a timer, but a callback can undo them`, strayRemedy)
     }
     const what = `a callback outside the async context of the running method has changed the state of ${this.label}`
     throw new TelepathineError('ERR_OPTION', `${what}, so the call fails: ${strayRemedy}`)

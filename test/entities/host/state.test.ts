@@ -246,12 +246,13 @@ t.test('a callback reads and clones the state without the changes of the method,
   t.match(await cluster.until(cluster.at(0).read('a')), { state: { n: 4, more: 1 } })
 })
 
-t.test('the host warns if a callback could have undone a change that no setter can watch', async (t) => {
+t.test('the host warns if a callback gets the state without a change of its method', async (t) => {
   const { cluster, stub } = await withCallback()
   const causes: string[] = []
   portOf(cluster.members[0]!.peer).reporter.report = ({ cause }) => void causes.push(cause)
   for (const [own, code, count] of [
-    ['n++', 'n', 0],
+    ['n', 'n', 0],
+    ['n++', 'n', 1],
     ['bytes[0] = 0', 'bytes[0] = 97', 1],
     ['none.push(1)', 'none.length = 0', 1],
   ]) {
