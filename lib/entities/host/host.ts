@@ -111,7 +111,7 @@ export class EntityHost {
       warn: (cause, remedy) => board.port.reporter.report({ code: 'ERR_OPTION', subject: cause, cause, remedy }),
       idlers,
       slices,
-      pause: () => board.server.runner.pause(),
+      runner: board.server.runner,
       report,
       aborted,
       keptClosed: () => this.#keeper.wake(),

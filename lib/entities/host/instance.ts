@@ -5,7 +5,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
 import type { Timed } from '../../common/time/deadlines.js'
 import { runHandler } from '../../work/server/handler.js'
-import { hasExpired, Shedder } from '../../work/server/shedder.js'
+import { Shedder } from '../../work/server/shedder.js'
 import type { Act } from '../definition.js'
 import { pauseMs } from '../pause.js'
 import type { Loaded } from '../store/store.js'
@@ -172,10 +172,9 @@ export class Instance implements Timed {
 
   #measure(turn: Turn): void {
     const how = turn.isAborted ? 'aborted' : turn.hasThrown ? 'threw' : 'returned'
-    const { clock } = this.#home.host
-    const now = clock.now()
-    if (hasExpired(turn, how, now)) turn.service?.throttle.expired(turn, clock)
-    const shedder = Shedder.after(this.#shedders?.get(turn.act), turn, how, now)
+    const { clock, runner } = this.#home.host
+    const shedder = Shedder.after(this.#shedders?.get(turn.act), turn, how, clock.now())
+    if (shedder !== undefined || runner.lagMs > 0) turn.service?.throttle.ended(turn, how, runner.lagMs, clock)
     if (shedder === undefined) this.#shedders?.delete(turn.act)
     else (this.#shedders ??= new Map()).set(turn.act, shedder)
   }
@@ -189,9 +188,9 @@ export class Instance implements Timed {
   }
 
   #passOn(): void {
-    const { clock, pause } = this.#home.host
+    const { clock, runner } = this.#home.host
     if (this.#mustClose || this.#home.isClosing || this.#state?.ending !== undefined) return void this.#close()
-    const wait = this.#state?.room ?? (this.#line === undefined ? undefined : pause())
+    const wait = this.#state?.room ?? (this.#line === undefined ? undefined : runner.pause())
     if (wait !== undefined) return void wait.then(() => this.#passOn())
     if (this.#line !== undefined) {
       const now = clock.now()

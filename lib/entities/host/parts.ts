@@ -1,6 +1,7 @@
 import type { Clock } from '../../common/time/clock.js'
 import type { Deadlines, Timed } from '../../common/time/deadlines.js'
 import type { ClockedSlices } from '../../common/time/clocked-slices.js'
+import type { HandlerRunner } from '../../work/server/runner.js'
 import type { Definition } from '../definition.js'
 import type { KeyLimit } from '../key-limit.js'
 import type { EntitiesSettings } from '../options.js'
@@ -24,8 +25,8 @@ export interface HostParts {
   /** The open entities, by when their idle time may be over. */
   readonly idlers: Pick<Deadlines<Timed & { closeIfIdle(): void }>, 'add' | 'remove'>
   readonly slices: ClockedSlices
-  /** If methods have blocked the event loop: resolves when it has turned. */
-  readonly pause: () => Promise<void> | undefined
+  /** Knows whether methods have blocked the event loop. */
+  readonly runner: Pick<HandlerRunner, 'pause' | 'lagMs'>
   /** Receives errors of hooks that no caller gets. */
   readonly report: (thrown: unknown) => void
   readonly warn: (cause: string, remedy: string) => void

@@ -17,7 +17,7 @@ import type { PushReports } from './push-reports.js'
 import { emitSource, type Source, sourceOf, warnOfLastChunk } from './sources.js'
 import { StartQueue } from './start-queue.js'
 import { JobTurn } from './service.js'
-import { hasExpired, Shedder } from './shedder.js'
+import { Shedder } from './shedder.js'
 import type { OutcomeCounts } from '../stats.js'
 import { callKind, ServeTrace } from '../tracing.js'
 import { isInvalidInput } from './validation.js'
@@ -64,6 +64,10 @@ export class HandlerRunner {
   /** Begins the handlers of all calls that have a slot. */
   catchUp(): void {
     this.#starts.catchUp()
+  }
+
+  get lagMs(): number {
+    return this.#starts.lagMs
   }
 
   /** See {@link StartQueue.pause}. */
@@ -212,7 +216,7 @@ export class HandlerRunner {
       const how = call.isOver ? 'aborted' : code === undefined ? 'returned' : 'threw'
       const now = call.beganAt + call.tookMs
       service.shedder = Shedder.after(service.shedder, call, how, now)
-      if (service.shedder !== undefined && hasExpired(call, how, now)) service.throttle.expired(call, port.clock)
+      if (service.shedder !== undefined || this.lagMs > 0) service.throttle.ended(call, how, this.lagMs, port.clock)
     }
     call.trace?.ended(thrown)
     if (code === undefined) return

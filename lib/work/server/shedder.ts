@@ -6,7 +6,7 @@ export interface CallTimes {
   readonly dueAt: number
 }
 
-type Ending = 'returned' | 'threw' | 'aborted'
+export type Ending = 'returned' | 'threw' | 'aborted'
 
 /** Times that differ by less than this share of a call's timeout count as equal. */
 const smallShare = 0.05

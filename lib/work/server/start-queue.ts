@@ -19,6 +19,8 @@ export interface Gate {
  * handler, and so would heartbeats, cancellations and deadlines.
  */
 export class StartQueue<T extends { readonly gate: Gate | undefined }> {
+  /** How long the last watched turn has blocked the event loop; 0 if it needed no pause. */
+  lagMs = 0
   readonly #port: Pick<PeerPort, 'clock' | 'isReal'>
   readonly #run: (item: T, now: number) => void
   readonly #items: T[] = []
@@ -89,7 +91,9 @@ export class StartQueue<T extends { readonly gate: Gate | undefined }> {
     this.#watchedAt = now
     clock.after(watchMs, () => {
       this.#watchedAt = Infinity
-      if (clock.now() - now > busyMsMax) this.#pause(pauseTurns)
+      const tookMs = clock.now() - now
+      this.lagMs = tookMs > busyMsMax ? tookMs : 0
+      if (this.lagMs > 0) this.#pause(pauseTurns)
     })
   }
 

@@ -2,7 +2,7 @@ import { outsideRequest } from '../../common/async/context.js'
 import { deferred, within } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { Handler } from '../types.js'
-import { type CallTimes, makesRoom } from './shedder.js'
+import { type CallTimes, type Ending, hasExpired, makesRoom } from './shedder.js'
 
 /** Resolves to true once the event loop that runs the handlers has turned, and to false if it gives up waiting. */
 export type Probe = () => Promise<boolean>
@@ -52,10 +52,18 @@ export class Throttle {
     this.#probe = probes.get(handler)
   }
 
-  /** A running call has expired. */
-  expired(call: CallTimes, clock: Clock): void {
+  /**
+   * The code of a call has ended. Turns the throttle on if the call has expired, here or probably at its caller.
+   *
+   * @param lagMs of this process. The call was read that much too late, and its answer leaves that much too late
+   */
+  ended(call: CallTimes, how: Ending, lagMs: number, clock: Clock): void {
+    if (this.isOn) return
+    const now = clock.now()
+    const isStarved = lagMs > 0 && call.dueAt - now < 2 * lagMs && hasWaitedLong(call, call.beganAt)
+    if (!isStarved && !hasExpired(call, how, now)) return
     this.#noteTimeout(call)
-    if (!this.isOn) void outsideRequest(() => this.#regulate(clock))
+    void outsideRequest(() => this.#regulate(clock, isStarved))
   }
 
   enter(call: CallTimes, begin: () => void): void {
@@ -76,7 +84,7 @@ export class Throttle {
    * callers cancel first, so a `Shedder` may see no expiry.
    */
   sheds(call: CallTimes, lastArrivalAt: number, now: number): boolean {
-    if (!this.#isBlocked || now - call.arrivedAt <= (call.dueAt - call.arrivedAt) * waitShare) return false
+    if (!this.#isBlocked || !hasWaitedLong(call, now)) return false
     if (!makesRoom(call, lastArrivalAt, now)) return false
     this.#retriesEndAt = call.dueAt
     return true
@@ -103,12 +111,12 @@ export class Throttle {
     if (dueAt !== Infinity) this.#timeoutMs = Math.max(dueAt - arrivedAt, timeoutMsMin)
   }
 
-  async #regulate(clock: Clock): Promise<void> {
+  async #regulate(clock: Clock, isBlocked: boolean): Promise<void> {
     this.isOn = true
     this.#limit = 1
     /** The shortest lag. Other work of the process causes it, and a lower limit would only starve the calls. */
     let baseMs = await this.#lagSince(clock.now(), clock)
-    this.#isBlocked = baseMs > this.#timeoutMs * blockedShare
+    this.#isBlocked = isBlocked || baseMs > this.#timeoutMs * blockedShare
     while (this.#isBlocked) {
       const lagMs = await this.#round(clock)
       if (lagMs === undefined) break
@@ -154,4 +162,8 @@ export class Throttle {
     const hasTurned = await (this.#probe?.() ?? new Promise((resolve) => clock.soon(() => resolve(true))))
     return hasTurned ? clock.now() - since : Infinity
   }
+}
+
+function hasWaitedLong({ arrivedAt, dueAt }: CallTimes, now: number): boolean {
+  return now - arrivedAt > (dueAt - arrivedAt) * waitShare
 }
