@@ -228,7 +228,13 @@ export class Instance implements Timed {
 
   async #openAndRun(turn: Turn): Promise<Outcome> {
     const loaded = await this.#load(turn)
-    return 'revision' in loaded ? ((await this.#open(turn, loaded)) ?? this.#run(turn)) : loaded
+    const failure = 'revision' in loaded ? await this.#open(turn, loaded) : loaded
+    if (failure !== undefined) return failure
+    // Many keys open together. Without pauses, their methods would block the event loop past their deadlines.
+    const { runner, clock } = this.#home.host
+    for (let pause = runner.pause(); pause !== undefined; pause = runner.pause()) await pause
+    turn.beganAt = clock.now()
+    return this.#run(turn)
   }
 
   /** Opens an entity that the stored list has as kept. If its state says otherwise, corrects the list. */

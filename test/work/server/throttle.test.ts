@@ -1,6 +1,10 @@
 import t from 'tap'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
-import { withProbe } from '../../../lib/work/server/throttle.js'
+import { systemClock } from '../../../lib/common/time/clock.js'
+import { Telepathine } from '../../../lib/index.js'
+import { Dispatcher } from '../../../lib/work/index.js'
+import { long } from '../../fixtures/long.js'
+import { Throttle, withProbe } from '../../../lib/work/server/throttle.js'
 import { Crew } from '../fixtures/crew.js'
 
 /** A service whose process reads one message at a time, and runs cancelled tasks too. A probe takes it `probeMs`. */
@@ -140,3 +144,28 @@ for (const kind of ['a service', 'many keys of an entity']) {
     t.equal(after.filter(({ isSettled, error, tookMs }) => isSettled && !error && tookMs < 1_000).length, 40)
   })
 }
+
+t.test('a call that ends just in time turns the throttle on only after a long wait in a blocked process', (t) => {
+  const clock = { ...systemClock, now: () => 900, soon: () => () => undefined }
+  const isOn = (beganAt: number, lagMs: number): boolean => {
+    const throttle = new Throttle(() => undefined)
+    throttle.ended({ arrivedAt: 0, beganAt, dueAt: 1_000 }, 'returned', lagMs, clock)
+    return throttle.isOn
+  }
+  t.strictSame([isOn(800, 120), isOn(800, 0), isOn(0, 120)], [true, false, false])
+  t.end()
+})
+
+long('the blocking methods of keys that open together let the event loop turn', async (t) => {
+  const peer = await new Telepathine(0).start().joined()
+  t.teardown(() => peer.stop())
+  let inTurn = 0
+  const block = (): number => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 60)
+    setImmediate(() => (inTurn = 0))
+    return ++inTurn
+  }
+  const entities = new Entities(new Dispatcher(peer), defineEntity('key', { methods: { block } }))
+  const places = await Promise.all(Array.from({ length: 10 }, (_, key) => entities.get(`${key}`).block()))
+  t.ok(Math.max(...places) <= 4, places.join())
+})
