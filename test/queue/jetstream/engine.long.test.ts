@@ -99,7 +99,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
         const value: unknown = Reflect.get(nc, key)
         if (typeof value !== 'function') return value
         return (...args: unknown[]) => {
-          if (key !== 'publish' || args[1] !== '+ACK') return value.apply(nc, args) as unknown
+          if (key !== 'publish' || String(args[1]) !== '+ACK') return value.apply(nc, args) as unknown
           reply = String(args[0])
           return undefined
         }

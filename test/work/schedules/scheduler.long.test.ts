@@ -34,7 +34,8 @@ for (const { version, commit } of besideReleases) {
       t.equal(child.exitCode, null)
       const token = await work.enqueue('tick', undefined, { key: 'own' })
       await work.outcome(token)
-      t.ok(lines.includes('own'))
+      // the worker's output takes another way than the outcome
+      await until(() => lines.includes('own'))
     })
   }
 }
