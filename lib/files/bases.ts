@@ -1,4 +1,5 @@
 import type { FileOnDisk, Permissions } from './folder.js'
+import type { Home } from './home.js'
 import { Ledger } from './ledger.js'
 import { ancestryOf, type FileRecord, type FileVersion, hashOf, permissionsOf, versionOf } from './record.js'
 
@@ -6,6 +7,13 @@ import { ancestryOf, type FileRecord, type FileVersion, hashOf, permissionsOf, v
 export interface Base extends FileVersion {
   /** The permissions that this disk showed for it. Some file systems do not store what they are given. */
   readonly onDisk?: Permissions | undefined
+  /** The folder in which it was synced. Ledgers of 1.2.0 do not name it. */
+  readonly home?: Home | undefined
+  /**
+   * Whether the file of another folder wins at any age, as in a rollback. True for a version that came with its folder,
+   * and for a local creation or deletion.
+   */
+  readonly yields?: boolean | undefined
 }
 
 /** A file in the ledger. Release 1.2.0 writes only `deletedAt` or `latest`, and ignores the other fields. */
@@ -40,9 +48,9 @@ export class Bases {
   get(name: string): Base | undefined {
     const entry = this.ledger.entries.get(name)
     if (!entry) return undefined
-    const { deletedAt, latest = 0, hash = unknown, onDisk } = entry
-    if (deletedAt !== undefined) return { time: deletedAt, hash: '', ...ancestryOf(entry) }
-    return { time: latest, hash, onDisk, ...permissionsOf(entry), ...ancestryOf(entry) }
+    const { deletedAt, latest = 0, hash = unknown, onDisk, home, yields } = entry
+    if (deletedAt !== undefined) return { time: deletedAt, hash: '', home, yields, ...ancestryOf(entry) }
+    return { time: latest, hash, onDisk, home, yields, ...permissionsOf(entry), ...ancestryOf(entry) }
   }
 
   /** Completes an entry of 1.2.0. That release gave each synced file the time of its version. */

@@ -96,14 +96,15 @@ export class Catalog {
     const runs = [...this.#runs.values()].filter((run) => only === undefined || run.peer === only)
     if (!live.has(sharer.peer) && runs.some((run) => run.entries.get(name) === Listed.deleted)) return true
     const current = currentRuns(runs, sharer, live)
-    return current.length > 0 && current.every((run) => run.isComplete && !mayHave(run, name))
+    return current.length > 0 && current.every((run) => run.isComplete && !mayHave(run, name, sharer))
   }
 
   /** The folder above a file in which the live successor of its sharer sees no files. */
   unseenFolder(name: string, sharer: Sharer, live: ReadonlySet<string>): { peer: string; folder: string } | undefined {
     for (const run of currentRuns([...this.#runs.values()], sharer, live)) {
       const folder = unseenAbove(run, name)
-      if (folder !== undefined && live.has(run.peer) && run.isComplete) return { peer: run.peer, folder }
+      if (folder !== undefined && !run.entries.has(name) && live.has(run.peer) && run.isComplete)
+        return { peer: run.peer, folder }
     }
     return undefined
   }
@@ -122,11 +123,13 @@ function currentRuns(runs: readonly Run[], { peer, origin: text }: Sharer, live:
   return running.length > 0 ? running : related.filter((run) => run.origin.since === latest)
 }
 
-/** Whether a run lists a file, or a whole folder above it. */
-function mayHave(run: Run, name: string): boolean {
-  return run.entries.get(name) === Listed.present || unseenAbove(run, name) !== undefined
+/** Whether a run lists a file, or a whole folder above it. A run lists each file that it has shared by name. */
+function mayHave(run: Run, name: string, { peer, origin }: Sharer): boolean {
+  if (run.entries.get(name) === Listed.present) return true
+  const isOwn = run.peer === peer && run.origin.since === toOrigin(origin)?.since
+  return !isOwn && unseenAbove(run, name) !== undefined
 }
 
 function unseenAbove({ entries }: Run, name: string): string | undefined {
-  return foldersAbove(name).find((folder) => entries.get(`${folder}/`) === Listed.present)
+  return foldersAbove(name).find((folder) => entries.has(`${folder}/`))
 }

@@ -53,6 +53,19 @@ export function decide(
   return take(!isKept && (isEdited || !descends(news, base)))
 }
 
+/** Stands for contents that a folder has never held. It sorts before every real hash. */
+export const foreignHash = '!'
+
+/**
+ * Replaces a base from another folder, which proves no local change. The result has no ancestors, so the file is in
+ * conflict with the synced version, and the loser is kept.
+ *
+ * @param yields whether the file wins even with an earlier time
+ */
+export function foreignBase({ time }: FileVersion, yields = false): FileVersion {
+  return { time: yields ? time : -1, hash: foreignHash }
+}
+
 /** Editors that a lineage names. Beyond, the oldest are dropped, which can only show a conflict too many. */
 export const editorsMax = 32
 
@@ -79,6 +92,7 @@ export function hasSeen({ seen }: FileVersion, base: FileVersion | undefined): b
 
 /** Whether `base` has replaced the contents of a version that only has a later time. */
 function isPassedBy(news: FileVersion, base: FileVersion | undefined): boolean {
+  if (news.replaced === foreignHash) return false
   return (
     base !== undefined && base.hash !== '' && news.hash !== '' && news.hash === base.replaced && !descends(news, base)
   )

@@ -1,9 +1,10 @@
-import { relative, sep } from 'node:path'
+import { join, relative, sep } from 'node:path'
 import type { Telepathine } from '../telepathine.js'
 import { TelepathineError } from '../common/errors.js'
 import { portOf, type PeerPort } from '../peer/port.js'
 import { readWhole, usualMode, type FileOnDisk } from './folder.js'
 import { modesAbove } from './folder-modes.js'
+import { type Home, homeOf, isSameFolder } from './home.js'
 import { Listed, Listing } from './listing.js'
 import { foldersAbove, nameFault } from './name.js'
 import { absolutePath, fileConfig, type FileConfig, type FileInputOptions } from './options.js'
@@ -23,7 +24,7 @@ const review = `${taskPrefix}review `
  * Each file is a key of the peer: `file:` and the path within the folder, with `/` on every system. The value is a
  * {@link SharedFile}. When a file is deleted, its key is deleted.
  *
- * A folder or subfolder that is empty at the start may be a missing volume, so it deletes nothing.
+ * A folder or subfolder that is empty at the start may be a missing volume, so it deletes only files that it has shown.
  *
  * A link is shared under its own name, if it is the path itself or leads to a file in the folder. Files above
  * `maxFileSize`, and names that some systems do not allow, are left out and reported by an `error` event. The last
@@ -43,6 +44,9 @@ export class FileInput extends FileShare {
   readonly #shared = new Map<string, FileVersion>()
   /** Folders that are listed as a whole, because they have shown no file since the start. */
   readonly #unseenFolders = new Set<string>()
+  /** Folders that were found empty, and may be mount points. A new file in one says nothing about the volume. */
+  readonly #bareFolders = new Map<string, Home | undefined>()
+  readonly #startedAt = Date.now()
   /** Listed files that are not visible, by the link or folder that hides them. Each of those is reported once. */
   readonly #hidden = new Map<string, Set<string>>()
   #watch: Watch | undefined
@@ -101,7 +105,7 @@ export class FileInput extends FileShare {
     if (name.startsWith(review)) return this.#review(name.slice(review.length), presence)
     for (const folder of foldersAbove(name)) {
       // receivers would ignore the later deletion of this file while its folder is listed as a whole
-      if (this.#unseenFolders.has(folder)) await this.#survey(folder, presence)
+      if (this.#needsSurvey(folder)) await this.#survey(folder, presence)
       if (this.#hidden.has(folder)) this.queue.add(review + folder)
     }
     let file: FileOnDisk | undefined
@@ -148,23 +152,40 @@ export class FileInput extends FileShare {
     const names = this.#hidden.get(at)
     this.#hidden.set(at, (names ?? new Set<string>()).add(name))
     if (names) return
+    const home = this.#folderAt(at)
+    if (home) this.#bareFolders.set(at, home)
     const message = `${JSON.stringify(at || this.#path)} ${reason}, so receivers keep their copies`
     this.report(new TelepathineError(at === '' ? 'ERR_STOPPED' : 'ERR_DENIED', message))
   }
 
+  #folderAt(name: string): Home | undefined {
+    return homeOf(join(this.#path, name), '')
+  }
+
+  /** Whether the folder that was found empty is still at its path. */
+  #isBare(folder: string): boolean {
+    return isSameFolder(this.#bareFolders.get(folder), this.#folderAt(folder))
+  }
+
+  #needsSurvey(folder: string): boolean {
+    return this.#unseenFolders.has(folder) || (this.#bareFolders.has(folder) && !this.#isBare(folder))
+  }
+
   #reviewBelow(name: string): void {
-    for (const at of [...this.#hidden.keys(), ...this.#unseenFolders]) {
+    for (const at of [...this.#hidden.keys(), ...this.#bareFolders.keys()]) {
       if (name === '' || at === name || at.startsWith(`${name}/`)) this.queue.add(review + at)
     }
   }
 
   /** A new file in a folder, or the removal of a link or folder, can show that the files behind it are deleted. */
   async #review(at: string, presence: Presence): Promise<void> {
-    if (this.#unseenFolders.has(at)) await this.#survey(at, presence)
+    if (this.#needsSurvey(at)) await this.#survey(at, presence)
     const names = this.#hidden.get(at) ?? new Set()
+    // an empty folder that was created during this run belongs to a build
+    const isBare = this.#isBare(at) && (this.#bareFolders.get(at)?.bornAt || Infinity) < this.#startedAt
     for (const name of names) {
       const seen = presence.observe(name)
-      if (seen.kind === 'unknown' && seen.at === at) continue
+      if (isBare ? seen.kind !== 'present' : seen.kind === 'unknown' && seen.at === at) continue
       names.delete(name)
       this.queue.add(name)
     }
@@ -200,7 +221,7 @@ export class FileInput extends FileShare {
     this.#listing.complete()
     if (!this.#unseenFolders.has('')) return
     // an input often starts before its first file, so only a receiver that has copies reports an error
-    const cause = `${this.#path} shows no file, so nothing is deleted until it has one`
+    const cause = `${this.#path} shows no file, so receivers keep their earlier copies`
     this.#port.reporter.report({ code: 'ERR_STOPPED', subject: this.#path, cause, isHeard: true })
   }
 
@@ -208,11 +229,16 @@ export class FileInput extends FileShare {
   async #survey(folder: string, presence: Presence): Promise<void> {
     const names = await presence.survey(folder)
     for (const name of names) {
-      this.#list(name, Listed.present)
-      if (name.endsWith('/')) this.#unseenFolders.add(name.slice(0, -1))
+      if (this.#listing.entries.get(name) !== Listed.partial) this.#list(name, Listed.present)
+      if (!name.endsWith('/')) continue
+      const unseen = name.slice(0, -1)
+      this.#unseenFolders.add(unseen)
+      this.#bareFolders.set(unseen, this.#folderAt(unseen))
     }
     if (names.includes(`${folder}/`)) return
-    this.#list(`${folder}/`, undefined)
+    const isBare = this.#isBare(folder)
+    this.#list(`${folder}/`, isBare ? Listed.partial : undefined)
+    if (!isBare) this.#bareFolders.delete(folder)
     this.#unseenFolders.delete(folder)
   }
 

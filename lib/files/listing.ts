@@ -8,6 +8,11 @@ export const Listed = {
   deleted: 0,
   /** The file exists, even if it cannot be shared. A name that ends in `/` is a folder whose files are unknown. */
   present: 1,
+  /**
+   * A folder that was found empty and has files now. It says nothing about the files of earlier runs. Release 1.2.0
+   * ignores this value; with `present` it would ignore every deletion in the folder.
+   */
+  partial: 2,
 } as const
 
 /** One run of a {@link FileInput}. */

@@ -149,7 +149,7 @@ export class FileOutput extends FileShare {
     if (reported.has(folder)) return
     this.#reported.set(peer, reported.add(folder))
     const what = folder === '' ? 'the shared folder' : `the subfolder ${JSON.stringify(folder)}`
-    const message = `${what} of ${peer} is empty or cannot be read: the copies in ${this.#path} stay`
+    const message = `${what} of ${peer} was found empty or cannot be read: the copies in ${this.#path} stay`
     this.report(new TelepathineError('ERR_STOPPED', message))
   }
 

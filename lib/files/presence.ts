@@ -65,6 +65,15 @@ export class Presence {
     return unknown(folder, 'shows no file')
   }
 
+  /** Whether a folder with files has taken the place of the one that held a missing file. */
+  isDisplaced(name: string): boolean {
+    const known = this.#known.get(name)
+    const { folders, folder } = this.#descend(name)
+    const nearest = folders.at(-1)
+    if (!nearest || known?.isUnlinked) return false
+    return known?.folders[folders.length - 1] !== identityOf(nearest) && this.#holdsFile(folder)
+  }
+
   /** Whether the root shows no file, or cannot be read. */
   get isEmpty(): boolean {
     try {

@@ -3,8 +3,9 @@ import type { Telepathine } from '../telepathine.js'
 import { TelepathineError } from '../common/errors.js'
 import { portOf } from '../peer/port.js'
 import { type Base, Bases } from './bases.js'
-import { type Action, decide, hasSeen, lineageOf, type OnDisk } from './decide.js'
+import { type Action, decide, foreignBase, foreignHash, hasSeen, lineageOf, type OnDisk } from './decide.js'
 import { type Expected, type FileOnDisk, Folder, type Permissions, usualMode } from './folder.js'
+import { type Home, homeOf, isForeign, isSameFolder } from './home.js'
 import { nameFault } from './name.js'
 import { absolutePath, fileConfig, type FileConfig, type FileSyncOptions } from './options.js'
 import {
@@ -27,6 +28,7 @@ interface Sighting {
   readonly folder: Folder
   readonly bases: Bases
   readonly base: Base | undefined
+  readonly home: Home | undefined
   readonly file: FileOnDisk | undefined
   readonly expected: Expected
   /** The modes of the folders above the file. */
@@ -191,8 +193,10 @@ export class FileSync extends FileShare {
     if (!sighting) return this.queue.add(name)
     const { base, disk, file, remote } = sighting
     const action = decide(base, disk, remote)
+    // the watch must know each file that was seen here, or it misses the deletion
+    const isSettled = !disk || this.#watch?.confirms(name, file) !== false
     // a file that is still being written is reported again
-    if (disk && (disk.hash !== base?.hash || disk.hasNewMode) && this.#watch?.confirms(name, file) === false) return
+    if (disk && (disk.hash !== base?.hash || disk.hasNewMode) && !isSettled) return
     if (action.kind === 'share') await this.#share(action.remote ? await restricted(sighting) : sighting, action)
     else if (action.kind === 'take' && !this.#scanned) return
     else if (action.kind === 'take' && !(await this.#take(sighting, action.isConflict))) return this.queue.add(name)
@@ -204,6 +208,7 @@ export class FileSync extends FileShare {
   async #look(name: string, folder: Folder, bases: Bases): Promise<Sighting | undefined> {
     const presence = this.#watch?.presence
     presence?.observe(name)
+    const home = homeOf(folder.root, name)
     const changedAt = await folder.changeTimeOf(name)
     const file = await folder.read(name)
     await bases.upgrade(name, file, () => this.newestOf(this.peer.allPeers(), name))
@@ -211,24 +216,29 @@ export class FileSync extends FileShare {
       await this.#watch?.checkRoot()
       await folder.mustExist()
       const seen = this.#isReplaced ? undefined : presence?.observe(name)
-      if (seen?.kind === 'unknown') {
-        const cause = `${JSON.stringify(seen.at || this.#path)} ${seen.reason}`
-        throw new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not deleted: ${cause}`)
+      if (!seen || seen.kind === 'present') return undefined
+      if (isForeign(home, bases.get(name)?.home) && presence?.isDisplaced(name)) {
+        // other peers then restore the file
+        this.#forget(name)
+        this.report(notDeleted(name, 'another folder has taken the place of its own'))
+      } else if (seen.kind === 'unknown') {
+        throw notDeleted(name, `${JSON.stringify(seen.at || this.#path)} ${seen.reason}`)
       }
-      if (seen?.kind !== 'absent') return undefined
     }
+    const homeNow = homeOf(folder.root, name)
+    if (this.#isReplaced || homeNow?.inode !== home?.inode || homeNow?.device !== home?.device) return undefined
+    const hash = file ? hashOf(file.data) : ''
+    const base = file && home ? await baseFor({ name, folder, bases }, home, file, hash) : bases.get(name)
     if (this.#isReplaced) return undefined
-    const base = bases.get(name)
     const record = this.newestOf(this.peer.allPeers(), name)
     const remote = record && versionOf(record)
     const above = file ? folder.modes.toShare(name, base?.hash ? (base.folders ?? []) : undefined) : []
     let disk: OnDisk | undefined
     if (file) {
-      const hash = hashOf(file.data)
       const hasNewMode = base?.hash ? hasOtherMode(file, above, base) : isMoreSpecial(file, remote)
       // a rename keeps an old modification time; a file that is there at the start may come from a backup
       if (!this.#scanned && hash !== base?.hash) this.#found.set(name, hash)
-      const isFresh = hash !== base?.hash && hash !== this.#found.get(name)
+      const isFresh = hash !== base?.hash && hash !== this.#found.get(name) && base?.hash !== foreignHash
       const time = isFresh ? Math.max(file.time, changedAt ?? 0) : file.time
       disk = { hash, time, hasNewMode }
       this.#present.set(name, undefined)
@@ -237,7 +247,8 @@ export class FileSync extends FileShare {
     } else {
       this.#forget(name)
     }
-    return { name, folder, bases, base, file, expected: { time: file?.time, changedAt }, above, disk, record, remote }
+    const expected = { time: file?.time, changedAt }
+    return { name, folder, bases, base, home, file, expected, above, disk, record, remote }
   }
 
   #forget(name: string): void {
@@ -247,9 +258,10 @@ export class FileSync extends FileShare {
 
   /** Publishes the state on disk as a new version. */
   async #share(sighting: Sighting, { time, remote: role }: Extract<Action, { kind: 'share' }>): Promise<void> {
-    const { name, bases, base, file, above, disk, record: other, remote } = sighting
+    const { name, bases, base, home, file, above, disk, record: other, remote } = sighting
     if (role === 'lost' && other && 'data' in other)
       this.#reportConflict(name, await bases.ledger.keep(name, other.data))
+    if (base?.hash === foreignHash) this.#editor = newEditor()
     const seen = lineageOf(this.#editor, time, [base?.seen, role && remote?.seen])
     const ancestry = ancestryOf({ seen, replaced: base?.hash })
     let record: FileRecord = { deleted: true, time, ...ancestry }
@@ -259,8 +271,9 @@ export class FileSync extends FileShare {
       const shared = permissionsOf({ mode: base?.hash && !disk?.hasNewMode ? base.mode : mode })
       record = { ...fields, ...shared, time, ...(time !== file.time && { modified: file.time }), ...ancestry }
     }
+    const yields = !file || !base?.hash || !isSameFolder(home, base.home)
     // stored first, so the next start shares a deletion that a stop or a kill has cut off
-    await bases.set(name, { ...versionOf(record), onDisk: file && (permissionsOf(file) as Permissions) })
+    await bases.set(name, { ...versionOf(record), onDisk: file && (permissionsOf(file) as Permissions), home, yields })
     if (!file) this.#forget(name)
     await this.#publish(name, record)
   }
@@ -303,7 +316,7 @@ export class FileSync extends FileShare {
       this.#watch?.presence.observe(name)
       if (!disk && base?.hash && !this.#wasEmptied) this.#reportRestored(name)
     }
-    await bases.set(name, taken)
+    await bases.set(name, { ...taken, home: homeAfterChange(sighting), yields: !isNew && (!base || base.yields) })
     if (keptAt !== undefined) this.#reportConflict(name, keptAt)
     if ('data' in record && isNew) this.emit('written', name, record.data.length)
     else if ('deleted' in record && file) this.emit('removed', name)
@@ -365,6 +378,33 @@ export class FileSync extends FileShare {
   }
 }
 
+/** The base that holds for a file in its present folder. A folder that shows the synced version becomes its home. */
+async function baseFor(
+  { name, folder, bases }: Pick<Sighting, 'name' | 'folder' | 'bases'>,
+  home: Home,
+  file: FileOnDisk,
+  hash: string,
+): Promise<Base | undefined> {
+  const base = bases.get(name)
+  if (!base || isSameFolder(home, base.home)) return base
+  if (hash === base.hash && !hasOtherMode(file, folder.modes.toShare(name, base.folders ?? []), base)) {
+    await bases.set(name, {
+      ...base,
+      home: { ...home, changedAt: Math.max(home.changedAt, base.home?.changedAt ?? 0) },
+    })
+    return bases.get(name)
+  }
+  // a deletion may have removed the file's own folder, and then names one above it
+  const now = base.home?.depth === home.depth ? home : homeOf(folder.root, name, base.home?.depth)
+  return isForeign(now, base.home) ? foreignBase(base, base.yields) : base
+}
+
+/** A write or a removal can create or remove folders. A volume that was mounted since has not received the change. */
+function homeAfterChange({ name, folder, home }: Sighting): Home | undefined {
+  const now = homeOf(folder.root, name)
+  return !now || (now.depth === home?.depth && isForeign(now, home)) ? home : now
+}
+
 /** Applies the restrictions of a remote version that this side is about to replace, so that they are not lost. */
 async function restricted(sighting: Sighting): Promise<Sighting> {
   const { name, folder, file, disk, above, remote } = sighting
@@ -382,6 +422,10 @@ async function restricted(sighting: Sighting): Promise<Sighting> {
 /** A mode without the permissions for other users that `limit` lacks. */
 function within(mode: number, limit = 0o755): number {
   return mode & (limit | 0o700)
+}
+
+function notDeleted(name: string, cause: string): TelepathineError {
+  return new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not deleted: ${cause}`)
 }
 
 function newEditor(): string {

@@ -5,10 +5,22 @@ import { basename, dirname, join, sep } from 'node:path'
 import { otherRuntime } from '../common/runtime.js'
 import { TelepathineError } from '../common/errors.js'
 import { ifMissing, isMissing } from './folder.js'
+import { type Home, homeOf } from './home.js'
 import { ledgerPrefix, partialPrefix } from './name.js'
 
 /** Kubernetes keeps the files of a volume in a dated folder. It links `..data` to that, and each name to `..data`. */
 const volumeParts = /^\.\.(data|data_tmp|\d{4}(_\d\d){5}\.\d+)$/
+
+/** Folders that one call of {@link Tree.noticeMounts} examines, so that a large tree costs no more than a small one. */
+const foldersPerTurn = 32
+
+interface WatchedFolder {
+  readonly watcher: FSWatcher | undefined
+  /** The watcher stays with this folder when another one takes its path. */
+  readonly home: Home | undefined
+  /** The names that were seen in it. */
+  readonly names: Set<string>
+}
 
 /** Receives the reports of a {@link Tree}. */
 export interface TreeHandlers {
@@ -38,8 +50,8 @@ export class Tree {
   readonly single: string | undefined
   readonly followsLinks: boolean
   readonly #handlers: TreeHandlers
-  /** The watcher of each folder, and the names that were seen in it. */
-  readonly #folders = new Map<string, { watcher: FSWatcher | undefined; readonly names: Set<string> }>()
+  readonly #folders = new Map<string, WatchedFolder>()
+  #unexamined = this.#folders.entries()
   /** Failures that were reported, so that the next scan does not repeat them. */
   readonly #reported = new Set<string>()
   #closed = false
@@ -125,6 +137,17 @@ export class Tree {
     }
   }
 
+  /** Reports subfolders whose path leads to another folder now. The system sends no event for a mount. */
+  async noticeMounts(): Promise<void> {
+    for (let count = 0; count < foldersPerTurn; count++) {
+      const next = this.#unexamined.next()
+      if (next.done) return void (this.#unexamined = this.#folders.entries())
+      const [name, { home }] = next.value
+      const now = name === '' ? undefined : await stat(join(this.base, name)).catch(() => undefined)
+      if (now && (now.dev !== home?.device || now.ino !== home.inode)) this.#handlers.noticed(name, true)
+    }
+  }
+
   /** Stops to watch a folder and its subfolders. */
   drop(folder: string): void {
     for (const name of [folder, ...this.namesBelow(folder)]) {
@@ -148,6 +171,7 @@ export class Tree {
 
   #watch(folder: string): void {
     const { watcher: old, names = new Set<string>() } = this.#folders.get(folder) ?? {}
+    const home = homeOf(this.base, `${folder}/`)
     let watcher: FSWatcher | undefined
     try {
       if (!this.#closed) watcher = watch(join(this.base, folder), (type, name) => this.#event(folder, type, name))
@@ -156,7 +180,7 @@ export class Tree {
     }
     watcher?.on('error', () => this.#handlers.noticed(folder, true))
     old?.close()
-    this.#folders.set(folder, { watcher, names })
+    this.#folders.set(folder, { watcher, home, names })
     if (folder !== '') this.#folders.get(parentOf(folder))?.names.add(folder)
   }
 

@@ -9,7 +9,7 @@ import { Tree } from './tree.js'
 
 /** Editors replace a file by removing it first. A file that returns within this time does not count as deleted. */
 const replaceMs = 100
-/** Interval for changes that the system does not report: of the root, and of the targets of links. */
+/** Interval for changes that the system does not report: of the root, of mounts, and of the targets of links. */
 const pollMs = 250
 /** Polls between two full scans, which find changes on file systems without events. */
 const pollsPerScan = 240
@@ -180,6 +180,7 @@ export class Watch {
     const isDue = --this.#pollsToScan === 0
     if (isDue) this.#pollsToScan = pollsPerScan
     await this.#look(isDue, false)
+    await this.#tree.noticeMounts()
     await this.#compareAll([...this.#tree.links])
     this.#isPolling = false
   }

@@ -1,4 +1,4 @@
-/** Three synced folders with seeded edits, deletions and restarts. `SEED=7 ROUNDS=200` runs others. */
+/** Three synced folders with seeded edits, deletions, restarts and swaps. `SEED=7 ROUNDS=200` runs others. */
 import { existsSync, readdirSync, readFileSync, renameSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -6,13 +6,15 @@ import t from 'tap'
 import { FileSync } from '../../lib/files/index.js'
 import { Telepathine } from '../../lib/telepathine.js'
 import { until } from '../fixtures/until.js'
-import { emptyFolder, filesOf } from './fixtures/disk.js'
+import { emptyFolder, filesOf, swap } from './fixtures/disk.js'
 
 const firstSeed = Number(process.env['SEED'] ?? 1)
 const rounds = Number(process.env['ROUNDS'] ?? 120)
 
 interface Machine {
   readonly folder: string
+  /** Holds the volume while the mount point is in its place, and the reverse. */
+  readonly hidden: string
   readonly stateDirectory: string
   running: { readonly peer: Telepathine; readonly sync: FileSync } | undefined
 }
@@ -42,7 +44,12 @@ for (const seed of [firstSeed, firstSeed + 1]) {
       machine.running = undefined
     }
     for (let count = 0; count < 3; count++) {
-      const machine = { folder: await emptyFolder(t), stateDirectory: await emptyFolder(t), running: undefined }
+      const machine = {
+        folder: await emptyFolder(t),
+        hidden: await emptyFolder(t),
+        stateDirectory: await emptyFolder(t),
+        running: undefined,
+      }
       machines.push(machine)
       await start(machine)
     }
@@ -50,9 +57,13 @@ for (const seed of [firstSeed, firstSeed + 1]) {
     try {
       for (let round = 0; round < rounds; round++) {
         const machine = machines[below(3)] as Machine
-        const [path, kind] = [join(machine.folder, `file ${below(12)}`), below(10)]
+        const [path, kind] = [join(machine.folder, `file ${below(12)}`), below(11)]
         if (kind < 2) {
           await (machine.running ? stop(machine) : start(machine))
+          continue
+        }
+        if (kind === 10) {
+          swap(machine.folder, machine.hidden)
           continue
         }
         if (existsSync(path)) unreplaced.delete(readFileSync(path, 'utf8'))
@@ -69,7 +80,13 @@ for (const seed of [firstSeed, firstSeed + 1]) {
       }
       for (const machine of machines) if (!machine.running) await start(machine)
       const printOf = async ({ folder }: Machine) => JSON.stringify(Object.entries(await filesOf(folder)).sort())
-      await until(async () => new Set(await Promise.all(machines.map(printOf))).size === 1)
+      const agree = () => until(async () => new Set(await Promise.all(machines.map(printOf))).size === 1)
+      await agree()
+      // a hidden folder may hold edits that were never seen
+      for (const { folder, hidden } of machines) {
+        swap(folder, hidden)
+        await agree()
+      }
     } finally {
       for (const machine of machines) await stop(machine)
     }

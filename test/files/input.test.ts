@@ -5,7 +5,7 @@ import { isDeepStrictEqual } from 'node:util'
 import t, { type Test } from 'tap'
 import { FileOutput, FileInput, type FileInputOptions, type SharedFile } from '../../lib/files/index.js'
 import { until } from '../fixtures/until.js'
-import { emptyFolder, filesOf } from './fixtures/disk.js'
+import { emptyFolder, filesOf, swap } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
 
 async function sharing(t: Test, path: string, options: FileInputOptions = {}) {
@@ -375,4 +375,18 @@ t.test('a link whose volume vanishes stays shared, and one whose target is delet
   await until(() => one.errors.includes('ERR_DENIED') && named.includes('through'))
   await until(() => !all.peer.keys().includes('file:beside'))
   t.strictSame([one.peer.keys(), all.peer.keys().includes('file:through')], [['file:single'], true])
+})
+
+t.test('a new file in an uncovered mount point deletes nothing', async (t) => {
+  const [mountPoint, folder] = [await emptyFolder(t), await emptyFolder(t)]
+  writeFileSync(join(folder, 'x'), 'x')
+  const createdAt = Date.now()
+  await until(() => Date.now() > createdAt)
+  const { peer, input, errors } = await sharing(t, folder)
+  swap(folder, mountPoint)
+  await until(() => errors.includes('ERR_STOPPED'))
+  writeFileSync(join(folder, 'y'), 'y')
+  await until(() => peer.keys().includes('file:y'))
+  await input.close()
+  t.strictSame(peer.keys(), ['file:x', 'file:y'])
 })

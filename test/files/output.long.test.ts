@@ -177,7 +177,7 @@ t.test('an output that opens on a running peer applies the deletions of an ended
   t.strictSame(await filesOf(to), { b: 'b' })
 })
 
-t.test('a subfolder that is empty at the start keeps its copies until it has a file or is removed', async (t) => {
+t.test('a subfolder that is empty at the start keeps its copies until it has shown them or is removed', async (t) => {
   const { from, put, sharer, receiver, has, errors, removed } = await scene(t, { top: '', old: '' })
   for (const name of ['filled/deep', 'removed']) mkdirSync(join(from, name), { recursive: true })
   const kept = { 'filled/deep/x': '', 'filled/y': '', 'removed/x': '' }
@@ -191,9 +191,11 @@ t.test('a subfolder that is empty at the start keeps its copies until it has a f
   await has({ ...kept, top: '' })
   t.strictSame(errors, ['ERR_STOPPED', 'ERR_STOPPED'])
   put('filled/y', 'back')
-  await has({ 'filled/y': 'back', 'removed/x': '', top: '' })
+  await has({ 'filled/deep/x': '', 'filled/y': 'back', 'removed/x': '', top: '' })
   t.notOk(removed.includes('filled/y'))
   for (const name of ['removed', 'filled/y']) rmSync(join(from, name), { recursive: true })
+  await has({ 'filled/deep/x': '', top: '' })
+  rmSync(join(from, 'filled'), { recursive: true })
   await has({ top: '' })
 })
 

@@ -18,7 +18,7 @@ import t, { type Test } from 'tap'
 import { FileSync, type FileSyncOptions } from '../../lib/files/index.js'
 import { besideReleases, releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
-import { emptyFolder, filesOf } from './fixtures/disk.js'
+import { emptyFolder, filesOf, swap } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
 
 interface Side {
@@ -669,3 +669,47 @@ for (const [when, first] of [
     await t.resolves(until(() => [a, b].every((each) => modesOf(each).join() === [0o700, 0o600].join())))
   })
 }
+
+for (const at of ['', 'sub']) {
+  for (const isLive of [false, true]) {
+    t.test(`a volume that returns at "/${at}" ${isLive ? 'in a run' : 'between runs'} reverts nothing`, async (t) => {
+      const [peers, hidden] = [new Peers(), await emptyFolder(t)]
+      const b = await side(t, peers, 'b', (folder) => {
+        mkdirSync(join(folder, 'sub'))
+        for (const name of ['edited', 'deleted']) writeFileSync(join(folder, 'sub', name), 'old')
+      })
+      let a = await side(t, peers, 'a')
+      await allHave([a], { 'sub/edited': 'old', 'sub/deleted': 'old' })
+      await a.sync.close()
+      swap(join(a.folder, at), hidden)
+      a = await begin(t, peers, 'a', a.folder)
+      const files = { 'sub/edited': 'new', 'sub/added': 'new' }
+      for (const [name, text] of Object.entries(files)) writeFileSync(join(b.folder, name), text)
+      rmSync(join(b.folder, 'sub/deleted'))
+      await allHave([a], files)
+      if (!isLive) await a.sync.close()
+      swap(join(a.folder, at), hidden)
+      if (!isLive) await begin(t, peers, 'a', a.folder)
+      await t.resolves(allHave([a, b], files))
+    })
+  }
+}
+
+t.test('a release with old times wins without a conflict, and its rollback wins with one', async (t) => {
+  const peers = new Peers()
+  const unpack = (folder: string, text: string) => {
+    writeFileSync(join(folder, 'x'), text)
+    utimesSync(join(folder, 'x'), 1_000, 1_000)
+  }
+  const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
+  unpack(a.folder, 'first')
+  await allHave([b], { x: 'first' })
+  const other = await emptyFolder(t)
+  unpack(other, 'second')
+  swap(a.folder, other)
+  await allHave([b, a], { x: 'second' })
+  t.strictSame([...a.errors, ...b.errors], [])
+  swap(a.folder, other)
+  await allHave([b, a], { x: 'first' })
+  await until(() => b.errors.includes('ERR_DENIED'))
+})
