@@ -44,7 +44,6 @@ export class Instance implements Timed {
   #line: Map<Turn, Admit> | undefined
   /** A shedder for each method whose calls are expiring. */
   #shedders: Map<Turn['act'], Shedder> | undefined
-  #lastArrivalAt = -Infinity
   /** When the entity was last used; undefined until it has opened. */
   #usedAt: number | undefined
   /** Ends the wait for the running turn. */
@@ -76,7 +75,6 @@ export class Instance implements Timed {
 
   /** Runs a turn after all earlier turns. Undefined means that the turn never began, because the shard is closing. */
   call(turn: Turn): Outcome | Promise<Outcome | undefined> {
-    this.#lastArrivalAt = turn.service?.lastArrivalAt ?? this.#lastArrivalAt
     if (this.#holder !== undefined) return this.#refusal(turn) ?? this.#callInLine(turn)
     // Even a call that finds the entity free may be stale, after waiting for a blocked event loop.
     if (this.#mustShed(turn, turn.beganAt)) return this.#shed()
@@ -173,14 +171,15 @@ export class Instance implements Timed {
   #measure(turn: Turn): void {
     const how = turn.isAborted ? 'aborted' : turn.hasThrown ? 'threw' : 'returned'
     const { clock, runner } = this.#home.host
-    const shedder = Shedder.after(this.#shedders?.get(turn.act), turn, how, clock.now())
-    if (shedder !== undefined || runner.lagMs > 0) turn.service?.throttle.ended(turn, how, runner.lagMs, clock)
+    const now = clock.now()
+    const shedder = Shedder.after(this.#shedders?.get(turn.act), turn, how, now)
+    turn.service?.throttle.ended(turn, how, now, runner.lagMs, clock)
     if (shedder === undefined) this.#shedders?.delete(turn.act)
     else (this.#shedders ??= new Map()).set(turn.act, shedder)
   }
 
   #mustShed(turn: Turn, now: number): boolean {
-    return this.#shedders?.get(turn.act)?.sheds(turn, this.#lastArrivalAt, now) === true
+    return this.#shedders?.get(turn.act)?.sheds(turn, now) === true
   }
 
   #shed(): Reply {

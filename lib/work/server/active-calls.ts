@@ -144,8 +144,7 @@ export class ActiveCalls {
   shed(call: IncomingCall, now: number): boolean {
     const { sheds, shedder, throttle, lastArrivalAt } = call.service
     if (call.isPush || call.isStream || call.hasFollowers) return false
-    const isStale =
-      shedder?.sheds(call, lastArrivalAt, now) === true || (sheds && throttle.sheds(call, lastArrivalAt, now))
+    const isStale = shedder?.sheds(call, now) === true || (sheds && throttle.sheds(call, lastArrivalAt, now))
     if (now < call.dueAt && !isStale) return false
     this.#expire(call)
     return true

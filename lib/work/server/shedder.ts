@@ -10,18 +10,19 @@ export type Ending = 'returned' | 'threw' | 'aborted'
 
 /** Times that differ by less than this share of a call's timeout count as equal. */
 const smallShare = 0.05
-/** A call must have this factor more time left than an expired call ran. */
+/** A call must have this factor more time left than the last one ran. */
 const margin = 1.25
+/** Fewer expiries may be single slow calls, which show nothing about the calls behind them. */
+const expiriesMin = 3
 
 /** A failure just before the deadline counts too: the caller's timer, or that of a nested call, may fire first. */
 export function hasExpired({ arrivedAt, dueAt }: CallTimes, how: Ending, now: number): boolean {
   return now >= dueAt - (how === 'returned' || dueAt === Infinity ? 0 : (dueAt - arrivedAt) * smallShare)
 }
 
-/** Whether shedding a call makes room for a fresh call. A burst with no later calls ends by itself, and is not shed. */
-export function makesRoom({ arrivedAt, dueAt }: CallTimes, lastArrivalAt: number, now: number): boolean {
-  const timeoutMs = dueAt - arrivedAt
-  return lastArrivalAt - arrivedAt > timeoutMs * smallShare && now - lastArrivalAt < timeoutMs / 2
+/** Whether a call that begins at this time has lost so much of its timeout that a backlog may make it expire. */
+export function hasWaitedLong({ arrivedAt, dueAt }: CallTimes, at: number): boolean {
+  return at - arrivedAt > (dueAt - arrivedAt) / 3
 }
 
 /**
@@ -29,49 +30,59 @@ export function makesRoom({ arrivedAt, dueAt }: CallTimes, lastArrivalAt: number
  * deadline and its work is dropped, so the backlog never ends. It looks only at times, so the backlog may be in any
  * queue, also in that of a blocked event loop.
  *
- * Shedding begins when two calls have expired in a row, and the next has hardly more time than the second one ran. A
- * call must then have half of the timeout left, which also covers waits that this peer cannot see. Each further expiry
- * halves the wait that is allowed.
+ * It acts only on lasting overload: for half a timeout, calls have waited long and then expired while they ran. A call
+ * is then shed if it has less time left than the last one needed. Successes in between prove no recovery, so the
+ * overload counts as over only after two timeouts without an expired or shed call.
  */
 export class Shedder {
-  /** The time that a call must have left after a wait. */
-  #needMs = 0
-  /** A call with more time left than this does not set off the shedding. Infinity once a call has been shed. */
-  #doubtMs = 0
-  #expiredAt: number
+  readonly #firstExpiryAt: number
+  #lastExpiryAt = -Infinity
+  #expiries = 0
+  #endsAt = 0
   /** The timeout of the call that expired last. */
   #timeoutMs = 0
+  #needMs = 0
+  /** From a shed call until the queue is empty, calls need half of the timeout, for waits that this peer cannot see. */
+  #isDraining = false
 
-  /**
-   * Called when a call's handler has ended. Returns the shedder for the next calls: none before the first expiry, and
-   * none once the backlog has ended.
-   */
+  /** Called when a call's handler has ended. Returns the shedder for the next calls; undefined without an overload. */
   static after(shedder: Shedder | undefined, call: CallTimes, how: Ending, now: number): Shedder | undefined {
-    if (hasExpired(call, how, now)) return shedder === undefined ? new Shedder(now) : shedder.#expired(call, now)
-    if (shedder === undefined || how === 'aborted') return shedder
-    const hasWaited = call.beganAt - call.arrivedAt > shedder.#timeoutMs * smallShare
-    return shedder.#doubtMs === Infinity && hasWaited ? shedder : undefined
+    const present = shedder !== undefined && now < shedder.#endsAt ? shedder : undefined
+    if (hasExpired(call, how, now)) {
+      return hasWaitedLong(call, call.beganAt) ? (present ?? new Shedder(now)).#expired(call, now) : present
+    }
+    if (present === undefined || how === 'aborted') return present
+    present.#needMs = Math.min((now - call.beganAt) * margin, present.#timeoutMs)
+    present.#isDraining &&= hasWaited(call, call.beganAt)
+    return present
   }
 
   private constructor(now: number) {
-    this.#expiredAt = now
+    this.#firstExpiryAt = now
   }
 
-  sheds(call: CallTimes, lastArrivalAt: number, now: number): boolean {
-    if (call.dueAt - now >= Math.min(this.#needMs, this.#doubtMs) || !makesRoom(call, lastArrivalAt, now)) return false
-    this.#doubtMs = Infinity
+  sheds(call: CallTimes, now: number): boolean {
+    const halfMs = this.#timeoutMs / 2
+    const isLasting = this.#expiries >= expiriesMin && this.#lastExpiryAt - this.#firstExpiryAt >= halfMs
+    if (!isLasting || now >= this.#endsAt || !hasWaited(call, now)) return false
+    if (call.dueAt - now >= Math.max(this.#needMs, this.#isDraining ? halfMs : 0)) return false
+    this.#isDraining = true
+    this.#endsAt = now + 2 * this.#timeoutMs
     return true
   }
 
   #expired({ arrivedAt, beganAt, dueAt }: CallTimes, now: number): this {
     // Calls that ran concurrently count as one expiry, so that a single stall does not start the shedding.
-    if (beganAt < this.#expiredAt) return this
-    const [timeoutMs, ampleMs] = [dueAt - arrivedAt, (now - beganAt) * margin]
-    // a call that hangs for all its time shows nothing about the time that others need
-    this.#needMs = Math.max(this.#needMs, (this.#needMs + timeoutMs) / 2, ampleMs < timeoutMs ? ampleMs : 0)
-    this.#doubtMs = Math.max(this.#doubtMs, ampleMs)
-    this.#timeoutMs = timeoutMs
-    this.#expiredAt = now
+    if (beganAt < this.#lastExpiryAt) return this
+    this.#expiries++
+    this.#lastExpiryAt = now
+    this.#timeoutMs = dueAt - arrivedAt
+    this.#needMs = Math.min((now - beganAt) * margin, this.#timeoutMs)
+    this.#endsAt = now + 2 * this.#timeoutMs
     return this
   }
+}
+
+function hasWaited({ arrivedAt, dueAt }: CallTimes, at: number): boolean {
+  return at - arrivedAt > (dueAt - arrivedAt) * smallShare
 }

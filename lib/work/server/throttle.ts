@@ -2,7 +2,7 @@ import { outsideRequest } from '../../common/async/context.js'
 import { deferred, within } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { Handler } from '../types.js'
-import { type CallTimes, type Ending, hasExpired, makesRoom } from './shedder.js'
+import { type CallTimes, type Ending, hasExpired, hasWaitedLong } from './shedder.js'
 
 /** Resolves to true once the event loop that runs the handlers has turned, and to false if it gives up waiting. */
 export type Probe = () => Promise<boolean>
@@ -12,9 +12,9 @@ const blockedShare = 1 / 8
 const lagShareMax = 1 / 4
 /** Shares of the timeout: the time between two probes, and between two changes of the limit. */
 const probeShare = 1 / 16
-const roundShare = 1 / 2
-/** The share of its timeout for which a call may wait. It needs the rest for the lag before and after that wait. */
-const waitShare = 1 / 3
+const roundShare = 1 / 4
+/** So many calls must expire during one probe. Fewer are single slow calls, and no backlog. */
+const expiriesMin = 3
 /** Shorter timeouts count as this long. Otherwise one impatient caller would make a healthy process seem blocked. */
 const timeoutMsMin = 200
 
@@ -40,6 +40,7 @@ export class Throttle {
   readonly #waiting = new Map<CallTimes, () => void>()
   readonly #running = new Set<CallTimes>()
   #limit = 0
+  #expiries = 0
   #isFilling = false
   #onFinished: (() => void) | undefined
   /** Whether a probe has shown that the process is blocked. */
@@ -57,11 +58,11 @@ export class Throttle {
    *
    * @param lagMs of this process. The call was read that much too late, and its answer leaves that much too late
    */
-  ended(call: CallTimes, how: Ending, lagMs: number, clock: Clock): void {
-    if (this.isOn) return
-    const now = clock.now()
+  ended(call: CallTimes, how: Ending, now: number, lagMs: number, clock: Clock): void {
     const isStarved = lagMs > 0 && call.dueAt - now < 2 * lagMs && hasWaitedLong(call, call.beganAt)
     if (!isStarved && !hasExpired(call, how, now)) return
+    this.#expiries++
+    if (this.isOn) return
     this.#noteTimeout(call)
     void outsideRequest(() => this.#regulate(clock, isStarved))
   }
@@ -113,10 +114,10 @@ export class Throttle {
 
   async #regulate(clock: Clock, isBlocked: boolean): Promise<void> {
     this.isOn = true
-    this.#limit = 1
+    this.#limit = this.#expiries = 1
     /** The shortest lag. Other work of the process causes it, and a lower limit would only starve the calls. */
     let baseMs = await this.#lagSince(clock.now(), clock)
-    this.#isBlocked = isBlocked || baseMs > this.#timeoutMs * blockedShare
+    this.#isBlocked = isBlocked || (baseMs > this.#timeoutMs * blockedShare && this.#expiries >= expiriesMin)
     while (this.#isBlocked) {
       const lagMs = await this.#round(clock)
       if (lagMs === undefined) break
@@ -164,6 +165,8 @@ export class Throttle {
   }
 }
 
-function hasWaitedLong({ arrivedAt, dueAt }: CallTimes, now: number): boolean {
-  return now - arrivedAt > (dueAt - arrivedAt) * waitShare
+/** Whether shedding a call makes room for a fresh call. A burst with no later calls ends by itself, and is not shed. */
+function makesRoom({ arrivedAt, dueAt }: CallTimes, lastArrivalAt: number, now: number): boolean {
+  const timeoutMs = dueAt - arrivedAt
+  return lastArrivalAt - arrivedAt > timeoutMs * probeShare && now - lastArrivalAt < timeoutMs / 2
 }

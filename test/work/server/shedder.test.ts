@@ -82,6 +82,7 @@ t.test('two calls that hang cost no call that has most of its time left', async 
 
 for (const [hangsAt, burstAt, count, later] of [
   [600, 100, 50, 0],
+  [600, 100, 50, 20],
   [10, 300, 100, 20],
   [600, 900, 700, 20],
 ] as const) {
@@ -93,6 +94,24 @@ for (const [hangsAt, burstAt, count, later] of [
     await load(later, 50, 1)
     await crew.sim.run(1_000)
     t.equal(successes(burst), count)
+  })
+}
+
+for (const [ms, everyMs] of [
+  [600, 1_000],
+  [300, 500],
+] as const) {
+  t.test(`retries of calls that take ${ms} ms end after a stall, although some succeed meanwhile`, async (t) => {
+    const { crew, call } = await worker(1, false, (input) => input)
+    const request = (attempts: number): Promise<unknown> =>
+      crew
+        .work(0)
+        .request('work', ms, { timeout: 1_000 })
+        .catch((error) => (attempts > 1 ? request(attempts - 1) : Promise.reject(error)))
+    call(3_000, 10_000)
+    const calls = []
+    for (let at = 0; at < 20_000; at += everyMs, await crew.sim.run(everyMs)) calls.push(crew.watch(request(3)))
+    t.equal(successes(calls.slice(calls.length / 2)), calls.length / 2)
   })
 }
 

@@ -101,6 +101,15 @@ t.test('handlers that only wait keep their concurrency while all their calls exp
   t.equal(Math.max(...behind), 0)
 })
 
+t.test('a task that blocks past its deadline delays none of the slow tasks behind it', async (t) => {
+  const { crew, load } = await blocking(1, 800)
+  crew.watch(crew.work(0).request('work', [-1, 400], { timeout: 1_000 }))
+  await crew.sim.run(1_100)
+  const calls = await load(20, 50, 1)
+  await crew.sim.run(1_000)
+  t.equal(calls.filter(({ isSettled, tookMs }) => isSettled && tookMs < 1_000).length, 20)
+})
+
 t.test('a burst after an expired call begins whole, and in order', async (t) => {
   const { crew, load, ran } = await blocking(20)
   crew.watch(crew.work(0).request('work', [-1, 200], { timeout: 100 }))
@@ -149,7 +158,7 @@ t.test('a call that ends just in time turns the throttle on only after a long wa
   const clock = { ...systemClock, now: () => 900, soon: () => () => undefined }
   const isOn = (beganAt: number, lagMs: number): boolean => {
     const throttle = new Throttle(() => undefined)
-    throttle.ended({ arrivedAt: 0, beganAt, dueAt: 1_000 }, 'returned', lagMs, clock)
+    throttle.ended({ arrivedAt: 0, beganAt, dueAt: 1_000 }, 'returned', 900, lagMs, clock)
     return throttle.isOn
   }
   t.strictSame([isOn(800, 120), isOn(800, 0), isOn(0, 120)], [true, false, false])
