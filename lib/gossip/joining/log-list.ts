@@ -1,5 +1,5 @@
 import { Malformed, type Reader, type Writer } from '../wire/bytes.js'
-import { readEntries, writeEntries, type DigestEntry } from '../wire/digest.js'
+import { readEntries, writeEntry, type DigestEntry } from '../wire/digest.js'
 import type { Member } from '../membership/member.js'
 import { isName } from '../identity.js'
 import { readName } from '../wire/message.js'
@@ -41,7 +41,10 @@ export function writeLogList(
   tableSum: number,
   now: number,
 ): void {
-  writeEntries(writer, members, now)
+  writer.varint(members.length)
+  // A newcomer waits for each listed version. Without the owner, it can get only what this copy can pass on.
+  for (const member of members)
+    writeEntry(writer, member, now, member.isLive ? undefined : member.space?.gaplessVersion)
   if (progress.state === 'complete' && tableSum === 0) return
   const sources = progress.sources.filter(isName).slice(0, sourcesMax)
   writer.u8(joinStates.indexOf(progress.state))

@@ -277,6 +277,11 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
   /** Signs the entries since the last signature. Only the owner has any. */
   sign(): void {}
 
+  /** The version up to which this copy holds each entry, or knows which one it has left out. */
+  get gaplessVersion(): number {
+    return Math.min(this.maxVersion, (this.#omissions?.firstUnlisted ?? Infinity) - 1)
+  }
+
   /** The version up to which a delta after `from` has all entries for a receiver; see {@link Omissions}. */
   completeUntil(from: number, receiver: Receiver | undefined): number {
     return Math.min(this.maxVersion, this.#omissions?.completeUntil(from, receiver) ?? Infinity)
@@ -333,7 +338,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
   /** Begins a resync with a sender that has collected tombstones up to `gc`. */
   resync(gc: number): void {
     if (this.#removal !== undefined) finish(this.#removal)
-    const version = Math.min(this.maxVersion, (this.#omissions?.firstUnlisted ?? Infinity) - 1)
+    const version = this.gaplessVersion
     const old = { hasEntries: this.holdsEntries, bytes: Math.min(this.valueBytes, 2 * this.limits.maxStateBytes) }
     this.#resync ??= new Resync()
     this.#resync.begin(version, old)

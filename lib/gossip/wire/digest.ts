@@ -21,9 +21,9 @@ export const entryBytesMin = 8
 /** Largest size of an entry. */
 export const entryBytesMax = 6 + 8 + 8
 
-export function writeEntry(writer: Writer, member: Member, now: number): void {
+export function writeEntry(writer: Writer, member: Member, now: number, max: number = member.maxVersion): void {
   writer.u48(member.identity.id)
-  writer.varint(member.maxVersion)
+  writer.varint(max)
   writer.varint(member.gcVersion * 4 + (member.isLive ? 2 : 0) + (member.contact.incomingUntil > now ? 1 : 0))
 }
 
