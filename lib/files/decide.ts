@@ -80,7 +80,9 @@ export function lineageOf(editor: string, time: number, parents: readonly (Linea
 
 /** Whether a later version descends from the contents of `base`. */
 function descends(news: FileVersion, base: FileVersion | undefined): boolean {
-  return news.replaced === base?.hash || hasSeen(news, base)
+  if (news.replaced === base?.hash) return true
+  // no lineage can name a version that an earlier release has synced, so only its hash proves that it was seen
+  return base?.seen === undefined ? news.seen === undefined : hasSeen(news, base)
 }
 
 /** Whether a later version includes the change that made `base`. A record of an earlier release has only its time. */

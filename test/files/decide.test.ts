@@ -45,7 +45,7 @@ t.test('the rules hold for every base, disk and remote version', async (t) => {
         if (action.kind !== 'take' || !remote) continue
         const isOverwritten = disk !== undefined && disk.hash !== '' && disk.hash !== remote.hash
         const [last] = Object.entries(base?.seen ?? {}).slice(-1)
-        const isAncestor = !remote.seen || !last || (remote.seen[last[0]] ?? 0) >= last[1]
+        const isAncestor = !remote.seen || (last !== undefined && (remote.seen[last[0]] ?? 0) >= last[1])
         const wasSeen = remote.replaced === disk?.hash || (!isEdited && isAncestor)
         rule(
           'exactly the contents that the winner never saw are kept',

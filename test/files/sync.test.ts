@@ -713,3 +713,21 @@ t.test('a release with old times wins without a conflict, and its rollback wins 
   await allHave([b, a], { x: 'first' })
   await until(() => b.errors.includes('ERR_DENIED'))
 })
+
+t.test("a restored backup wins, and another peer's later edit is kept", async (t) => {
+  const peers = new Peers()
+  const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
+  writeFileSync(join(a.folder, 'x'), 'archived')
+  await allHave([b], { x: 'archived' })
+  writeFileSync(join(b.folder, 'x'), 'edited')
+  await allHave([a], { x: 'edited' })
+  // a folder counts as new only if the file system's coarse clock has advanced since the edit
+  const probe = join(await emptyFolder(t), 'probe')
+  await until(() => (writeFileSync(probe, 'x'), statSync(probe).ctimeMs > statSync(a.folder).ctimeMs))
+  const restored = await emptyFolder(t)
+  writeFileSync(join(restored, 'x'), 'archived')
+  swap(a.folder, restored)
+  await until(() => b.errors.includes('ERR_DENIED'))
+  await allHave([b, a], { x: 'archived' })
+  t.strictSame(b.errors, ['ERR_DENIED'])
+})
