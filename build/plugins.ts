@@ -77,7 +77,7 @@ export function writePackages(dist: string): void {
     `import { createRequire } from 'node:module'`,
     'const require = createRequire(import.meta.url)',
     ...names.map(([variable, name]) => `export const ${variable} = require('${name}')`),
-    `export const programs = () => [require.resolve('../queue/thread/main.js'), require.resolve('../apps/shim.cjs')]`,
+    `export const programs = () => [require('../queue/thread/main.js'), require('../apps/shim.cjs')]`,
     ...meta,
   ])
   write('packages.cjs', [
