@@ -3,7 +3,7 @@ const base = new URL(location.pathname.endsWith('/') ? '.' : `${location.pathnam
 
 /** The full address of a route. */
 export function addressOf(path: string, protocol: 'http' | 'ws' = 'http'): URL {
-  const address = new URL(path.replace(/^\//, '../'), base)
+  const address = new URL(path.replace(/^\//, './'), base)
   if (protocol === 'ws') address.protocol = address.protocol === 'https:' ? 'wss:' : 'ws:'
   return address
 }
