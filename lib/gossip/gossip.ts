@@ -278,6 +278,21 @@ export class Gossip {
     this.#leaving = new Leaving(running, holdings, now, until)
   }
 
+  /** Returns a function that asks the live peers for receipts of the log so far, and returns whether any is missing. */
+  receiptsOfLog(): (now: number) => boolean {
+    const version = this.#own.maxVersion
+    return (now) => {
+      if (this.#running === undefined) return false
+      const { mesh, requests } = this.#running
+      const unconfirmed = mesh.members().filter((member) => {
+        const canConfirm = member !== mesh.self && member.isLive && member.capabilities?.additions.has('receipts')
+        return canConfirm && member.contact.heldVersion < version
+      })
+      for (const member of unconfirmed.slice(0, thresholds.askedMax)) requests.askForReceipt(member, 'datagram', now)
+      return unconfirmed.length > 0
+    }
+  }
+
   /** After `beginLeave`: the peers that may lack own writes. Undefined while this peer must go on. */
   get unconfirmed(): readonly string[] | undefined {
     return this.#leaving?.unconfirmed

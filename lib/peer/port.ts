@@ -105,6 +105,9 @@ export interface PortParts {
   rejected(from: string, reason: string): void
 }
 
+/** The pause between two requests for a missing receipt. */
+const receiptMs = 20
+
 const ports = new WeakMap<object, PeerPort>()
 
 /**
@@ -214,6 +217,19 @@ export class PeerPort {
   /** Lets other peers read {@link PeerPort.startOf} of this peer. Call it before the write that makes them ask. */
   publishStart(): void {
     this.#parts.gossip.publishStart(this.clock.now())
+  }
+
+  /** Calls `done` when all live peers hold the own writes so far, or at `until`. Returns a function that cancels. */
+  whenSpread(until: number, done: () => void): () => void {
+    const lacksReceipts = this.#parts.gossip.receiptsOfLog()
+    const look = (): void => {
+      const now = this.clock.now()
+      if (now >= until || !lacksReceipts(now)) return done()
+      this.#parts.host.kick()
+      cancel = this.clock.after(receiptMs, look)
+    }
+    let cancel = this.clock.soon(look)
+    return () => cancel()
   }
 
   /** When another peer started, on the own clock. */

@@ -161,6 +161,7 @@ export class Switchboard implements PeerObserver {
     if (this.server.counts.served === 0) return
     const others = [...this.#sessions.values()].filter(({ name }) => name !== this.port.name)
     const callers = others.filter(({ isConnected }) => isConnected)
+    const spreadUntil = this.port.clock.now() + quietMsMax
     const waitMs = Math.min(Math.max(graceMs, quietMsMax), stallMsMax)
     await new Promise<void>((resolve) => {
       const end = (): void => {
@@ -169,7 +170,8 @@ export class Switchboard implements PeerObserver {
         resolve()
       }
       let cancel = this.client.whenAnswered(callers, waitMs, () => {
-        cancel = this.server.whenRedirected(end)
+        // A peer that has not called yet gets no probe, but its first call would be lost in the same way.
+        cancel = this.port.whenSpread(spreadUntil, () => (cancel = this.server.whenRedirected(end)))
       })
       this.#redirections.add(end)
     })

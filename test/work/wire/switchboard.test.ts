@@ -79,6 +79,17 @@ t.test('a stop waits for a stalled caller that counts as dead, for up to 5 s of 
   }
 })
 
+t.test('a stop loses no call of a stalled peer that has not called this worker before', async (t) => {
+  const crew = await Crew.of(4)
+  for (const at of [1, 3]) crew.work(at).serve('name', () => 'worker')
+  await crew.sim.run(3_000)
+  await crew.value(crew.work(0).request('name', null, { target: crew.sim.peers[1]!.name }))
+  const calls = crew.sleep(2, 1).then(() => Promise.all(Array.from({ length: 8 }, () => crew.work(2).request('name'))))
+  crew.sim.pause(2, 600)
+  void crew.sim.peers[1]!.stop({ grace: 10_000 })
+  t.equal((await crew.value(calls)).length, 8)
+})
+
 t.test('a dispatcher stops although its simulation is not run', async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('name', () => 'worker')
