@@ -1,5 +1,6 @@
 import { join as path } from 'node:path'
 import type { Command } from 'commander'
+import { deferred } from '../../common/async/wait.js'
 import { addJoinOptions, join, type JoinOptions } from '../nanite/join.js'
 import { integer, repeatable } from '../common/arguments.js'
 import { aborted, exit, listenForSignals, stopPeer } from '../common/shutdown.js'
@@ -36,7 +37,8 @@ async function run(dir: string, options: Options): Promise<void> {
     import('../../nanite/index.js'),
     import('../nanite/folder.js'),
   ])
-  const peer = await join(options)
+  const started = deferred()
+  const peer = await join(options, started.promise)
   try {
     const { tag: tags, pingTime, prefetch } = options
     const self = new Agent(peer, {
@@ -46,6 +48,7 @@ async function run(dir: string, options: Options): Promise<void> {
       ...(prefetch !== undefined && { prefetch }),
     })
     await Promise.race([loadActors(dir, self), aborted(requested)])
+    started.resolve()
     const { name } = peer
     if (options.json) printJSON({ type: 'up', name, services: self.services, pid: process.pid })
     else print(`${name} serves ${self.services.join(' ')}\n  ask it:  telepathine mapper --seed ${name}`)

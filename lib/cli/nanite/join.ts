@@ -23,10 +23,13 @@ export function addJoinOptions(command: Command): Command {
     .option('--network <key>', 'key of a closed cluster (can be repeated: the first encrypts, all decrypt)', repeatable)
 }
 
-/** Starts a peer. */
-export async function join({ seed, address, port, cluster, network }: JoinOptions): Promise<Telepathine> {
+/** Starts a peer. Its information is logged after `started`, so a command that fails to start prints only why. */
+export async function join(
+  { seed, address, port, cluster, network }: JoinOptions,
+  started: Promise<void> = Promise.resolve(),
+): Promise<Telepathine> {
   const options: TelepathineOptions = {
-    logger,
+    logger: { ...logger, info: (line) => started.then(() => logger.info(line)) },
     ...(address !== undefined && { address }),
     ...(cluster !== undefined && { cluster }),
     ...(network !== undefined && { network }),
