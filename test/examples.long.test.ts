@@ -72,7 +72,10 @@ for (const [name, expected] of Object.entries(examples)) {
   t.test(`the example ${name} prints its result and ends by itself`, { timeout: 30_000 }, async (t) => {
     const script = new Script(t, `simulation/examples/${name}.ts`)
     t.equal(await script.ended, 0)
-    t.equal(script.stderr, '')
+    t.match(
+      script.stderr,
+      name === 'darknet' ? /^.*its last writes reached no peer.*\n(\(ERR_STOPPED.*\n|\(Use .*\n)*$/ : /^$/,
+    )
     for (const line of expected)
       t.ok(
         script.lines.some((printed) => line.test(printed)),

@@ -52,6 +52,7 @@ a.set('secret', 'it is under the fourth')
 
 b.know('secret', async (_peer, value) => {
   console.log(`b, by the new key, reads ${value}`)
+  // The peer without a key warns that its bait has reached no other peer.
   for (const peer of [a, b, wrong, none]) await peer.stop()
 })
 
