@@ -3,7 +3,6 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import t from 'tap'
 import { freePorts } from '../../bench/lib/peers.js'
-import { until } from '../fixtures/until.js'
 
 const entries = 200_000
 const whole = { intact: entries, visits: 2 }
@@ -26,7 +25,7 @@ t.test('three peers keep 200,000 entries through 30 restarts in a row, half by S
   }
   await Promise.all([0, 1, 2].map(start))
   await Promise.all([0, 1].map((i) => write(i, (i * entries) / 2, entries / 2)))
-  for (const i of [0, 1, 2]) await until(async () => (await write(i, 0, 0)).intact === entries, 60_000)
+  for (const i of [0, 1, 2]) t.equal((await write(i, entries, 0)).intact, entries)
   for (let round = 0; round < 30; round++) {
     const child = children[round % 3] as ChildProcess
     child.kill(round % 2 === 0 ? 'SIGTERM' : 'SIGKILL')
