@@ -54,7 +54,8 @@ let [hasThreads, hasListened] = [false, false]
 function install() {
   /** @param {any} name @param {any[]} values */
   process.emit = function emitOrReceive(name, ...values) {
-    if (name === 'internalMessage' && values[0]?.$telepathine) return receive(values[0]), true
+    // Node.js emits a batch of orders before any promise continues, so the first answer would wait for the last task
+    if (name === 'internalMessage' && values[0]?.$telepathine) return setImmediate(receive, values[0]), true
     if (heldSignals.includes(name) && process.connected) return true
     const hadListeners = Reflect.apply(emit, process, [name, ...values])
     if (name === 'disconnect') endGroup()
@@ -127,10 +128,10 @@ function serveExport(exported) {
 /** @param {Order} order */
 function receive(order) {
   const { $telepathine: kind, id } = order
-  if (kind === 'task') return handler ? isStopped() || call(handler, order) : deliver(order)
+  if (kind === 'task') return handler ? call(handler, order) : deliver(order)
   if (kind === 'flush') return post('flushed')
   // a task that computes after an `await` comes first
-  if (kind === 'ping') return setImmediate(post, 'pong')
+  if (kind === 'ping') return ownTurn().then(() => post('pong'))
   if (kind === 'sources') return post('sources', { files: hasThreads ? undefined : loadedFiles() })
   if (!handler) return cancel(id, kind === 'forget')
   if (kind !== 'more') calls.get(id)?.gone.abort()
@@ -143,13 +144,19 @@ function receive(order) {
 
 /** @type {Map<number, { gone: AbortController, more: () => void }>} */
 const calls = new Map()
+let lastTurn = Promise.resolve()
+/** Handlers begin one in each turn. Cancellations are read in between, so a backlog of expired tasks does not run. */
+const ownTurn = () => (lastTurn = lastTurn.then(() => new Promise((resolve) => setImmediate(resolve))))
 
 /** @param {Function} run @param {Order} order */
 async function call(run, { id, streams, input }) {
   const gone = new AbortController()
   let [ahead, resume] = [0, ignore]
   calls.set(id, { gone, more: () => (ahead--, resume()) })
+  await ownTurn()
+  if (isStopped()) return
   try {
+    gone.signal.throwIfAborted()
     const result = await run(input, { signal: gone.signal })
     const isStream = result?.[Symbol.asyncIterator] || result?.[Symbol.toStringTag] === 'Generator'
     const single = result === undefined ? [] : [result]

@@ -1,6 +1,10 @@
 /** Exported handlers, and when an app takes tasks. */
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
 import t from 'tap'
 import { until } from '../../fixtures/until.js'
+import { tempFolder } from '../fixtures/archive.js'
 import { running } from '../fixtures/runners.js'
 
 t.jobs = 2
@@ -177,4 +181,42 @@ t.test('a task that is cancelled during a slow start does not replace the proces
   t.match(await ask(0, { signal: AbortSignal.timeout(1) }), /gave up/)
   process.kill(pid, 'SIGUSR2')
   t.equal(await ask(0), pid)
+})
+
+/** Blocks its process until the file that a task names exists. Answers with the number of tasks so far. */
+const blocking = `let count = 0
+async function block(file) {
+  while (!require('fs').existsSync(file)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5)
+  return ++count
+}`
+
+for (const [form, program] of [
+  ['a handler', 'module.exports = block'],
+  ['a listener', "process.on('message', async (file) => process.send(await block(file)))"],
+]) {
+  t.test(`an answer of ${form} does not wait for later tasks that block`, async (t) => {
+    const [{ ask }, folder] = [await running(t, `${blocking}\n${program}`), await tempFolder(t)]
+    await ask(folder)
+    const files = ['a', 'b', 'c'].map((name) => join(folder, name))
+    const answers = files.map((file) => ask(file))
+    for (const [at, file] of files.entries()) {
+      await writeFile(file, '')
+      t.equal(await answers[at], at + 2)
+    }
+  })
+}
+
+t.test('a handler does not run the backlog that was cancelled while it blocked', async (t) => {
+  const [{ ask }, folder] = [await running(t, `${blocking}\nmodule.exports = block`), await tempFolder(t)]
+  await ask(folder)
+  const first = ask(join(folder, 'free'))
+  const gone = new AbortController()
+  const backlog = Array.from({ length: 8 }, () => ask(folder, { signal: gone.signal }))
+  await setImmediate()
+  gone.abort()
+  await Promise.all(backlog)
+  await writeFile(join(folder, 'free'), '')
+  await first
+  const count = Number(await ask(folder))
+  t.ok(count <= 4, `${count} tasks ran; one of the backlog may begin before its cancellation is read`)
 })
