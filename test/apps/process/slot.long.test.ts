@@ -127,13 +127,16 @@ t.test('a process is replaced when a link to its modules has moved', async (t) =
 
 const blocker = `const { existsSync, writeFileSync } = require('fs')
 const ran = []
-module.exports = (task, { signal }) => {
-  ran.push(task)
-  if (task === 'hang') return new Promise(() => (signal.onabort = () => writeFileSync('aborted', '')))
-  if (task === 'block') writeFileSync('blocked', '')
+function block() {
+  writeFileSync('blocked', '')
   while (!existsSync('free')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10)
-  return ran
-}`
+}
+process.on('message', (task) => {
+  ran.push(task)
+  // blocks after the cancellation is acknowledged, and before the peer's probe is answered
+  if (task === 'hang') process.send.signal.onabort = block
+  else process.send(ran)
+})`
 
 t.test('after an expiry, tasks for a blocked app wait in the peer, and expired ones never run', async (t) => {
   const a = await hosted(t)
@@ -143,12 +146,12 @@ t.test('after an expiry, tasks for a blocked app wait in the peer, and expired o
   const work = new Dispatcher(a.peer)
   const call = (task: string, timeout = 0) => work.request('apps/zoo/w', task, { timeout })
   await t.rejects(call('hang', 1_000), { code: 'ERR_TIMEOUT' })
-  await until(() => existsSync(join(folder, 'aborted')))
-  const blocked = call('block')
+  await until(() => existsSync(join(folder, 'blocked')))
+  const first = call('first')
   await t.rejects(call('hasty', 200), { code: 'ERR_TIMEOUT' })
   const patient = call('patient')
-  await until(() => existsSync(join(folder, 'blocked')) && work.stats.inflight === 2)
+  await until(() => work.stats.inflight === 2)
   await writeFiles(folder, { free: '' })
-  await blocked
-  t.strictSame(await patient, ['hang', 'block', 'patient'])
+  await first
+  t.strictSame(await patient, ['hang', 'first', 'patient'])
 })
