@@ -34,7 +34,7 @@ t.test('queues that were new when the broker crashed', { skip }, async (t) => {
     await other.add(job('second', 's'))
     await crash()
     await first
-    await delivered(await engine(t), 's', 'second')
+    await t.resolves(delivered(await engine(t), 's', 'second'))
   })
 
   await t.test('a queue that the crash made unusable is created again', async (t) => {
@@ -45,6 +45,6 @@ t.test('queues that were new when the broker crashed', { skip }, async (t) => {
     await crash()
     const repairing = await engine(t)
     await repairing.add(job('third', 'broken'))
-    await delivered(repairing, 'broken', 'third')
+    await t.resolves(delivered(repairing, 'broken', 'third'))
   })
 })
