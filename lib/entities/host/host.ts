@@ -342,7 +342,8 @@ export class EntityHost {
 
   /** The entities have limits of their own, so the service admits all calls. */
   #offer(name: string, handler: Handler, tags: string[] = []): LocalService {
-    const service: LocalService = new Service(name, handler, serviceSettings({ concurrency: 1_000_000, tags }))
+    const settings = serviceSettings({ concurrency: 1_000_000, tags })
+    const service: LocalService = new Service(name, handler, settings, this.#clock)
     service.isOfLayer = true
     service.sheds = false
     this.#board.offer(service)

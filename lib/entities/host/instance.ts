@@ -173,7 +173,7 @@ export class Instance implements Timed {
     const { clock, runner } = this.#home.host
     const now = clock.now()
     const shedder = Shedder.after(this.#shedders?.get(turn.act), turn, how, now)
-    turn.service?.throttle.ended(turn, how, now, runner.lagMs, clock)
+    turn.service?.throttle.ended(turn, how, now, runner.lagMs)
     if (shedder === undefined) this.#shedders?.delete(turn.act)
     else (this.#shedders ??= new Map()).set(turn.act, shedder)
   }

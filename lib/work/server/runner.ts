@@ -216,7 +216,7 @@ export class HandlerRunner {
       const how = call.isOver ? 'aborted' : code === undefined ? 'returned' : 'threw'
       const now = call.beganAt + call.tookMs
       service.shedder = Shedder.after(service.shedder, call, how, now)
-      service.throttle.ended(call, how, now, this.lagMs, port.clock)
+      service.throttle.ended(call, how, now, this.lagMs)
     }
     call.trace?.ended(thrown)
     if (code === undefined) return

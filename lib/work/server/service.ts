@@ -1,3 +1,4 @@
+import type { Clock } from '../../common/time/clock.js'
 import type { Offer } from '../routing/adverts.js'
 import { IdempotencyCache } from './idempotency.js'
 import { StatsWindow } from '../stats.js'
@@ -40,12 +41,12 @@ export class Service<C extends Indexed = Indexed> {
   /** Called when {@link calls} becomes empty. */
   onEmpty: () => void = () => undefined
 
-  constructor(name: string, handler: Handler, settings: ServiceSettings) {
+  constructor(name: string, handler: Handler, settings: ServiceSettings, clock: Clock) {
     this.name = name
     this.handler = settings.input === undefined ? handler : validated(name, settings.input, handler)
     this.settings = settings
     this.slots = new AdmissionQueue(settings.concurrency, settings.queue)
-    this.throttle = new Throttle(handler)
+    this.throttle = new Throttle(handler, clock)
   }
 
   /** What the peer advertises of the service. */

@@ -15,6 +15,8 @@ const probeShare = 1 / 16
 const roundShare = 1 / 4
 /** So many calls must expire during one probe. Fewer are single slow calls, and no backlog. */
 const expiriesMin = 3
+/** A process that blocks again within so many timeouts shows that the limit was lifted too early. */
+const relapseTimeouts = 5
 /** Shorter timeouts count as this long. Otherwise one impatient caller would make a healthy process seem blocked. */
 const timeoutMsMin = 200
 
@@ -36,6 +38,7 @@ export class Throttle {
   /** Whether calls must {@link enter} before they begin. */
   isOn = false
   readonly #probe: Probe | undefined
+  readonly #clock: Clock
   /** The functions that begin the waiting calls, oldest first. */
   readonly #waiting = new Map<CallTimes, () => void>()
   readonly #running = new Set<CallTimes>()
@@ -48,8 +51,14 @@ export class Throttle {
   /** The timeout of the latest call that has a deadline. */
   #timeoutMs = timeoutMsMin
   #retriesEndAt = -Infinity
+  /** The duration of the quickest call since the throttle came on; undefined before the first has ended. */
+  #quickestMs: number | undefined
+  #nextBeginAt = -Infinity
+  /** When the limit was last lifted despite a backlog, because no call ended. */
+  #liftedAt = -Infinity
 
-  constructor(handler: Handler) {
+  constructor(handler: Handler, clock: Clock) {
+    this.#clock = clock
     this.#probe = probes.get(handler)
   }
 
@@ -58,13 +67,13 @@ export class Throttle {
    *
    * @param lagMs of this process. The call was read that much too late, and its answer leaves that much too late
    */
-  ended(call: CallTimes, how: Ending, now: number, lagMs: number, clock: Clock): void {
+  ended(call: CallTimes, how: Ending, now: number, lagMs: number): void {
     const isStarved = lagMs > 0 && call.dueAt - now < 2 * lagMs && hasWaitedLong(call, call.beganAt)
     if (!isStarved && !hasExpired(call, how, now)) return
     this.#expiries++
     if (this.isOn) return
     this.#noteTimeout(call)
-    void outsideRequest(() => this.#regulate(clock, isStarved))
+    void outsideRequest(() => this.#regulate(isStarved))
   }
 
   enter(call: CallTimes, begin: () => void): void {
@@ -76,8 +85,14 @@ export class Throttle {
   /** A call has ended, whether or not it has entered. */
   leave(call: CallTimes, hasRun: boolean): void {
     if (!this.isOn || this.#waiting.delete(call) || !this.#running.delete(call)) return
-    if (hasRun) this.#onFinished?.()
-    else this.#fill()
+    if (!hasRun) {
+      this.#nextBeginAt -= this.#gapMs
+      return this.#fill()
+    }
+    const now = this.#clock.now()
+    // The deadline cuts a call short, so an expired call shows nothing about the time that calls need.
+    if (!hasExpired(call, 'aborted', now)) this.#quickestMs = Math.min(this.#quickestMs ?? Infinity, now - call.beganAt)
+    this.#onFinished?.()
   }
 
   /**
@@ -85,7 +100,7 @@ export class Throttle {
    * callers cancel first, so a `Shedder` may see no expiry.
    */
   sheds(call: CallTimes, lastArrivalAt: number, now: number): boolean {
-    if (!this.#isBlocked || !hasWaitedLong(call, now)) return false
+    if (!this.#isBlocked || now - call.arrivedAt <= this.#slackMs(call.dueAt - call.arrivedAt) / 3) return false
     if (!makesRoom(call, lastArrivalAt, now)) return false
     this.#retriesEndAt = call.dueAt
     return true
@@ -96,11 +111,18 @@ export class Throttle {
     return this.#waiting.size > 0 || now < this.#retriesEndAt
   }
 
+  /** The time between two beginnings. Calls that begin together would also block together, and then all await. */
+  get #gapMs(): number {
+    return this.#limit < 2 ? 0 : (this.#quickestMs ?? 0) / this.#limit
+  }
+
   #fill(): void {
     if (this.#isFilling) return
     this.#isFilling = true
+    const now = this.#clock.now()
     for (const [call, begin] of this.#waiting) {
-      if (this.#running.size >= Math.floor(this.#limit)) break
+      if (this.#running.size >= Math.floor(this.#limit) || now < this.#nextBeginAt) break
+      this.#nextBeginAt = Math.max(this.#nextBeginAt, now - this.#timeoutMs * probeShare) + this.#gapMs
       this.#waiting.delete(call)
       this.#running.add(call)
       begin()
@@ -108,26 +130,35 @@ export class Throttle {
     this.#isFilling = false
   }
 
+  /** The part of a timeout that a call can lose by waiting and lag, and still finish. */
+  #slackMs(timeoutMs: number): number {
+    return Math.max(timeoutMs - (this.#quickestMs ?? 0), timeoutMs / 4)
+  }
+
   #noteTimeout({ arrivedAt, dueAt }: CallTimes): void {
     if (dueAt !== Infinity) this.#timeoutMs = Math.max(dueAt - arrivedAt, timeoutMsMin)
   }
 
-  async #regulate(clock: Clock, isBlocked: boolean): Promise<void> {
+  async #regulate(isBlocked: boolean): Promise<void> {
+    const clock = this.#clock
+    const isRelapse = clock.now() - this.#liftedAt < relapseTimeouts * this.#timeoutMs
     this.isOn = true
     this.#limit = this.#expiries = 1
     /** The shortest lag. Other work of the process causes it, and a lower limit would only starve the calls. */
-    let baseMs = await this.#lagSince(clock.now(), clock)
+    let baseMs = await this.#lagSince(clock.now())
     this.#isBlocked = isBlocked || (baseMs > this.#timeoutMs * blockedShare && this.#expiries >= expiriesMin)
     while (this.#isBlocked) {
-      const lagMs = await this.#round(clock)
+      const lagMs = await this.#round(isRelapse ? this.#timeoutMs : 0)
       if (lagMs === undefined) break
       baseMs = Math.min(baseMs, lagMs)
-      const room = lagMs === Infinity ? 0 : (baseMs + this.#timeoutMs * lagShareMax) / lagMs
+      const room = lagMs === Infinity ? 0 : (baseMs + this.#slackMs(this.#timeoutMs) * lagShareMax) / lagMs
       if (room > 1 && !this.#hasBacklog(clock.now())) break
       this.#limit = Math.max(1, this.#limit / 2, this.#limit * Math.min(room, 2))
     }
+    if (this.#isBlocked && this.#hasBacklog(clock.now())) this.#liftedAt = clock.now()
     this.#isBlocked = false
-    this.#onFinished = undefined
+    this.#onFinished = this.#quickestMs = undefined
+    this.#nextBeginAt = -Infinity
     this.#limit = Infinity
     this.#fill()
     this.#running.clear()
@@ -137,9 +168,12 @@ export class Throttle {
   /**
    * Waits until as many calls have ended as may run, and returns the longest lag. Returns undefined if the limit is
    * useless: the process is free, and either no call waits or none ends.
+   *
+   * @param patienceMs how long to wait for the first call to end. A handler may await for long before it blocks
    */
-  async #round(clock: Clock): Promise<number | undefined> {
-    const endsAt = clock.now() + this.#timeoutMs * roundShare
+  async #round(patienceMs: number): Promise<number | undefined> {
+    const clock = this.#clock
+    const beganAt = clock.now()
     const probeMs = this.#timeoutMs * probeShare
     const served = deferred()
     let [finished, lagMs] = [0, 0]
@@ -148,18 +182,20 @@ export class Throttle {
       // The next call begins in a later turn. A chain of calls within one turn would block the process at any limit.
       clock.soon(() => this.#fill())
     }
-    this.#fill()
     for (;;) {
+      this.#fill()
       const dueAt = clock.now() + probeMs
       await within(clock, probeMs, served.promise)
-      lagMs = Math.max(lagMs, await this.#lagSince(Math.min(dueAt, clock.now()), clock))
-      const isOver = finished >= Math.floor(this.#limit) || clock.now() >= endsAt
+      lagMs = Math.max(lagMs, await this.#lagSince(Math.min(dueAt, clock.now())))
+      const roundMs = Math.max(this.#timeoutMs * roundShare, finished === 0 ? patienceMs : (this.#quickestMs ?? 0))
+      const isOver = finished >= Math.floor(this.#limit) || clock.now() >= beganAt + roundMs
       if (lagMs < probeMs && (!this.#hasBacklog(clock.now()) || (isOver && finished === 0))) return undefined
       if (isOver) return lagMs
     }
   }
 
-  async #lagSince(since: number, clock: Clock): Promise<number> {
+  async #lagSince(since: number): Promise<number> {
+    const clock = this.#clock
     const hasTurned = await (this.#probe?.() ?? new Promise((resolve) => clock.soon(() => resolve(true))))
     return hasTurned ? clock.now() - since : Infinity
   }

@@ -76,11 +76,16 @@ t.test(
   },
 )
 
-for (const awaitMs of [5, 200]) {
+for (const [awaitMs, deadlines] of [
+  [5, 10],
+  [200, 10],
+  [400, 10],
+  [700, 12],
+]) {
   t.test(`an overload ends although each task awaits for ${awaitMs} ms before it blocks`, async (t) => {
     const { crew, load } = await blocking(1, awaitMs)
     await load(10, 100, 400)
-    await load(100, 100, 60)
+    await load(10 * deadlines, 100, 60)
     const after = await load(30, 100, 60)
     await crew.sim.run(2_000)
     t.equal(after.filter(({ isSettled, error }) => isSettled && !error).length, 30)
@@ -157,8 +162,8 @@ for (const kind of ['a service', 'many keys of an entity']) {
 t.test('a call that ends just in time turns the throttle on only after a long wait in a blocked process', (t) => {
   const clock = { ...systemClock, now: () => 900, soon: () => () => undefined }
   const isOn = (beganAt: number, lagMs: number): boolean => {
-    const throttle = new Throttle(() => undefined)
-    throttle.ended({ arrivedAt: 0, beganAt, dueAt: 1_000 }, 'returned', 900, lagMs, clock)
+    const throttle = new Throttle(() => undefined, clock)
+    throttle.ended({ arrivedAt: 0, beganAt, dueAt: 1_000 }, 'returned', 900, lagMs)
     return throttle.isOn
   }
   t.strictSame([isOn(800, 120), isOn(800, 0), isOn(0, 120)], [true, false, false])
