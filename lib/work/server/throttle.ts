@@ -147,6 +147,8 @@ export class Throttle {
     /** The shortest lag. Other work of the process causes it, and a lower limit would only starve the calls. */
     let baseMs = await this.#lagSince(clock.now())
     this.#isBlocked = isBlocked || (baseMs > this.#timeoutMs * blockedShare && this.#expiries >= expiriesMin)
+    // Until a call shows otherwise, it needs its whole timeout. So only fresh calls begin, and one can end in time.
+    if (isRelapse) this.#quickestMs = this.#timeoutMs
     while (this.#isBlocked) {
       const lagMs = await this.#round(isRelapse ? this.#timeoutMs : 0)
       if (lagMs === undefined) break
