@@ -10,13 +10,18 @@ export type Probe = () => Promise<boolean>
 /** Shares of the timeout: the lag that counts as blocked, and the lag that the running calls may cause. */
 const blockedShare = 1 / 8
 const lagShareMax = 1 / 4
+/** Shares of the timeout: the lag of a process that counts as free, and the lag that a harmless call may cause. */
+const freeShare = 1 / 16
+const harmlessShare = 1 / 64
 /** Shares of the timeout: the time between two probes, and between two changes of the limit. */
-const probeShare = 1 / 16
+const probeShare = 1 / 256
 const roundShare = 1 / 4
 /** So many calls must expire during one probe. Fewer are single slow calls, and no backlog. */
 const expiriesMin = 3
 /** A process that blocks again within so many timeouts shows that the limit was lifted too early. */
 const relapseTimeouts = 5
+/** After such a relapse, the process must be free for so many times as long, and calls so many times as harmless. */
+const relapseCaution = 4
 /** Shorter timeouts count as this long. Otherwise one impatient caller would make a healthy process seem blocked. */
 const timeoutMsMin = 200
 
@@ -48,14 +53,16 @@ export class Throttle {
   #onFinished: (() => void) | undefined
   /** Whether a probe has shown that the process is blocked. */
   #isBlocked = false
-  /** The timeout of the latest call that has a deadline. */
+  /** The timeout of the call that expired last. That of a later, patient call would slow the recovery down. */
   #timeoutMs = timeoutMsMin
   #retriesEndAt = -Infinity
   /** The duration of the quickest call since the throttle came on; undefined before the first has ended. */
   #quickestMs: number | undefined
   #nextBeginAt = -Infinity
-  /** When the limit was last lifted despite a backlog, because no call ended. */
+  /** When the limit was last lifted despite a backlog. */
   #liftedAt = -Infinity
+  /** When a probe last found the process blocked, or a call that was not harmless. */
+  #blockedAt = 0
 
   constructor(handler: Handler, clock: Clock) {
     this.#clock = clock
@@ -71,13 +78,11 @@ export class Throttle {
     const isStarved = lagMs > 0 && call.dueAt - now < 2 * lagMs && hasWaitedLong(call, call.beganAt)
     if (!isStarved && !hasExpired(call, how, now)) return
     this.#expiries++
-    if (this.isOn) return
-    this.#noteTimeout(call)
-    void outsideRequest(() => this.#regulate(isStarved))
+    this.#timeoutMs = Math.max(call.dueAt - call.arrivedAt, timeoutMsMin)
+    if (!this.isOn) void outsideRequest(() => this.#regulate(isStarved))
   }
 
   enter(call: CallTimes, begin: () => void): void {
-    this.#noteTimeout(call)
     this.#waiting.set(call, begin)
     this.#fill()
   }
@@ -122,7 +127,7 @@ export class Throttle {
     const now = this.#clock.now()
     for (const [call, begin] of this.#waiting) {
       if (this.#running.size >= Math.floor(this.#limit) || now < this.#nextBeginAt) break
-      this.#nextBeginAt = Math.max(this.#nextBeginAt, now - this.#timeoutMs * probeShare) + this.#gapMs
+      this.#nextBeginAt = Math.max(this.#nextBeginAt, now - this.#timeoutMs * freeShare) + this.#gapMs
       this.#waiting.delete(call)
       this.#running.add(call)
       begin()
@@ -135,10 +140,6 @@ export class Throttle {
     return Math.max(timeoutMs - (this.#quickestMs ?? 0), timeoutMs / 4)
   }
 
-  #noteTimeout({ arrivedAt, dueAt }: CallTimes): void {
-    if (dueAt !== Infinity) this.#timeoutMs = Math.max(dueAt - arrivedAt, timeoutMsMin)
-  }
-
   async #regulate(isBlocked: boolean): Promise<void> {
     const clock = this.#clock
     const isRelapse = clock.now() - this.#liftedAt < relapseTimeouts * this.#timeoutMs
@@ -149,12 +150,14 @@ export class Throttle {
     this.#isBlocked = isBlocked || (baseMs > this.#timeoutMs * blockedShare && this.#expiries >= expiriesMin)
     // Until a call shows otherwise, it needs its whole timeout. So only fresh calls begin, and one can end in time.
     if (isRelapse) this.#quickestMs = this.#timeoutMs
-    while (this.#isBlocked) {
-      const lagMs = await this.#round(isRelapse ? this.#timeoutMs : 0)
+    this.#blockedAt = clock.now()
+    for (let calmRounds = 0; this.#isBlocked && calmRounds < 2;) {
+      const lagMs = await this.#round(isRelapse ? relapseCaution : 1)
       if (lagMs === undefined) break
       baseMs = Math.min(baseMs, lagMs)
       const room = lagMs === Infinity ? 0 : (baseMs + this.#slackMs(this.#timeoutMs) * lagShareMax) / lagMs
-      if (room > 1 && !this.#hasBacklog(clock.now())) break
+      // One calm round proves nothing: after a long lag, the backlog is still unread in the connections.
+      calmRounds = room > 1 && !this.#hasBacklog(clock.now()) ? calmRounds + 1 : 0
       this.#limit = Math.max(1, this.#limit / 2, this.#limit * Math.min(room, 2))
     }
     if (this.#isBlocked && this.#hasBacklog(clock.now())) this.#liftedAt = clock.now()
@@ -169,14 +172,12 @@ export class Throttle {
 
   /**
    * Waits until as many calls have ended as may run, and returns the longest lag. Returns undefined if the limit is
-   * useless: the process is free, and either no call waits or none ends.
-   *
-   * @param patienceMs how long to wait for the first call to end. A handler may await for long before it blocks
+   * useless: no call waits for a free process, or the calls do not block it.
    */
-  async #round(patienceMs: number): Promise<number | undefined> {
+  async #round(caution: number): Promise<number | undefined> {
     const clock = this.#clock
-    const beganAt = clock.now()
-    const probeMs = this.#timeoutMs * probeShare
+    const [beganAt, timeoutMs] = [clock.now(), this.#timeoutMs]
+    const [probeMs, freeMs, roundMs] = [timeoutMs * probeShare, timeoutMs * freeShare, timeoutMs * roundShare]
     const served = deferred()
     let [finished, lagMs] = [0, 0]
     this.#onFinished = () => {
@@ -185,13 +186,16 @@ export class Throttle {
       clock.soon(() => this.#fill())
     }
     for (;;) {
+      const [dueAt, finishedBefore] = [clock.now() + probeMs, finished]
       this.#fill()
-      const dueAt = clock.now() + probeMs
       await within(clock, probeMs, served.promise)
-      lagMs = Math.max(lagMs, await this.#lagSince(Math.min(dueAt, clock.now())))
-      const roundMs = Math.max(this.#timeoutMs * roundShare, finished === 0 ? patienceMs : (this.#quickestMs ?? 0))
-      const isOver = finished >= Math.floor(this.#limit) || clock.now() >= beganAt + roundMs
-      if (lagMs < probeMs && (!this.#hasBacklog(clock.now()) || (isOver && finished === 0))) return undefined
+      const lastMs = await this.#lagSince(Math.min(dueAt, clock.now()))
+      const now = clock.now()
+      lagMs = Math.max(lagMs, lastMs)
+      if (lastMs >= (finished > finishedBefore ? (timeoutMs * harmlessShare) / caution : freeMs)) this.#blockedAt = now
+      if (now - this.#blockedAt >= roundMs * caution) return undefined
+      const isOver = finished >= Math.floor(this.#limit) || now - beganAt >= Math.max(roundMs, this.#quickestMs ?? 0)
+      if (lagMs < freeMs && !this.#hasBacklog(now) && (isOver || now - beganAt >= freeMs)) return undefined
       if (isOver) return lagMs
     }
   }
@@ -206,5 +210,5 @@ export class Throttle {
 /** Whether shedding a call makes room for a fresh call. A burst with no later calls ends by itself, and is not shed. */
 function makesRoom({ arrivedAt, dueAt }: CallTimes, lastArrivalAt: number, now: number): boolean {
   const timeoutMs = dueAt - arrivedAt
-  return lastArrivalAt - arrivedAt > timeoutMs * probeShare && now - lastArrivalAt < timeoutMs / 2
+  return lastArrivalAt - arrivedAt > timeoutMs * freeShare && now - lastArrivalAt < timeoutMs / 2
 }

@@ -13,10 +13,10 @@ async function blocking(probeMs: number, awaitMs = 0) {
   const ran = new Set<number>()
   let pipe: Promise<unknown> = Promise.resolve()
   const send = (ms: number) => (pipe = pipe.then(() => crew.sleep(1, ms)))
-  const handler = ([id, ms]: [number, number], { signal }: { signal: AbortSignal }) => {
+  const handler = ([id, ms, waitMs = awaitMs]: [number, number, number?], { signal }: { signal: AbortSignal }) => {
     ran.add(id)
     return Promise.race([
-      awaitMs === 0 ? send(ms) : crew.sleep(1, awaitMs).then(() => send(ms)),
+      waitMs === 0 ? send(ms) : crew.sleep(1, waitMs).then(() => send(ms)),
       new Promise((resolve) => signal.addEventListener('abort', resolve)),
     ])
   }
@@ -183,3 +183,18 @@ long('the blocking methods of keys that open together let the event loop turn', 
   const places = await Promise.all(Array.from({ length: 10 }, (_, key) => entities.get(`${key}`).block()))
   t.ok(Math.max(...places) <= 4, places.join())
 })
+
+for (const [awaitMs, timeout] of [
+  [500, 3_000],
+  [1_000, 6_000],
+  [7_000, 30_000],
+] as const) {
+  t.test(`a burst of calls that only await for ${awaitMs} ms succeeds right after an overload`, async (t) => {
+    const { crew, load } = await blocking(1)
+    await load(100, 100, 200)
+    const call = () => crew.watch(crew.work(0).request('work', [-1, 0, awaitMs], { timeout }))
+    const burst = Array.from({ length: 30 }, call)
+    await crew.sim.run(timeout + 100)
+    t.equal(burst.filter(({ error }) => !error).length, 30)
+  })
+}
