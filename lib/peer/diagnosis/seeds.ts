@@ -72,7 +72,8 @@ export class SeedCheck {
     const listed = gossip.listedAddresses
     const others = listed.filter((address) => address !== gossip.name)
     if (listed.length + seeds.length === 0 && gossip.hasSeedFunction) {
-      return ['the seed function has listed no address, or has failed: see the event error']
+      const namesakes = `other processes named ${gossip.name} count as this peer`
+      return [`the seed function has listed no other address (${namesakes}), or has failed: see the event error`]
     }
     // a name that lists only this peer stands for a cluster of one
     if (listed.length > 0 && others.length === 0 && seeds.length <= 1) return []

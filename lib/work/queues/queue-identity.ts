@@ -11,7 +11,7 @@ import type { Roster } from '../routing/roster.js'
 
 const version = 1
 export const identityName = '\0identity'
-/** The advert has the identity, and behind it the names that the peer wants to lead. */
+/** The advert has the identity, the names that the peer wants to lead, and its database in a list, if known. */
 const advertName = 'wq'
 const advertKey = systemKey(advertName)
 const ledMax = 50
@@ -22,6 +22,8 @@ const settleMs = 6_000
 /** The queue of another peer. */
 interface OtherQueue {
   readonly identity: string
+  /** Empty if it is unknown, as in release 1.2.0. */
+  readonly database: string
   readonly led: readonly unknown[]
   /** When the identity was first seen; monotonic. */
   readonly seenAt: number
@@ -43,6 +45,8 @@ export class QueueIdentity implements PeerObserver {
   readonly #led: string[] = []
   readonly #unobserve: () => void
   #identity: string | undefined
+  /** Tells a database from its copies, which have the same identity. Empty if the engine cannot tell. */
+  #database = ''
   #seenAt = 0
   #isAdvertised = false
   #isEnded = false
@@ -65,9 +69,15 @@ export class QueueIdentity implements PeerObserver {
   async update(found: string | undefined): Promise<string | undefined> {
     const stored = found ?? (await this.#create())
     const identity = stored && hashOf(`${stored} ${this.#queue.place}`)
-    if (this.#isEnded || (identity === this.#identity && this.#isAdvertised)) return stored
-    if (identity !== this.#identity) this.#seenAt = this.#port.clock.now()
+    // A database may move behind its address. A peer that started after the move would then seem to use a copy.
+    const isInDoubt = identity !== this.#identity || this.#differing().size > 0
+    const { values } = this.#queue.engine
+    const database = isInDoubt && values?.place ? await values.place().then((it) => it && hashOf(it)) : this.#database
+    const isSame = identity === this.#identity && database === this.#database
+    if (this.#isEnded || (isSame && this.#isAdvertised)) return stored
+    if (!isSame) this.#seenAt = this.#port.clock.now()
     this.#identity = identity
+    this.#database = database
     this.#changed()
     return stored
   }
@@ -125,8 +135,10 @@ export class QueueIdentity implements PeerObserver {
   #heard(peer: string, [identity, ...led]: readonly unknown[]): void {
     if (typeof identity !== 'string') return void this.#others.delete(peer)
     const known = this.#others.get(peer)
-    const seenAt = known?.identity === identity ? known.seenAt : this.#port.clock.now()
-    this.#others.set(peer, { identity, led, seenAt })
+    const listed: unknown = led.find(Array.isArray)?.[0]
+    const database = typeof listed === 'string' ? listed : ''
+    const seenAt = known?.identity === identity && known.database === database ? known.seenAt : this.#port.clock.now()
+    this.#others.set(peer, { identity, database, led, seenAt })
     this.#watch()
   }
 
@@ -142,7 +154,7 @@ export class QueueIdentity implements PeerObserver {
 
   #changed(): void {
     if (this.#isEnded || !this.#port.isRunning) return
-    const fields = [this.#identity, ...this.#led.slice(0, ledMax)]
+    const fields = [this.#identity, ...this.#led.slice(0, ledMax), ...(this.#database === '' ? [] : [[this.#database]])]
     const advert = this.#identity === undefined ? undefined : ownBytes(encodeValue(fields, bytesMax))
     try {
       this.#isAdvertised = this.#port.advertise(advertName, advert)
@@ -155,10 +167,12 @@ export class QueueIdentity implements PeerObserver {
 
   #differing(): Map<string, OtherQueue> {
     const own = this.#identity
+    const differs = ({ identity, database }: OtherQueue): boolean =>
+      identity !== own || (database !== this.#database && database !== '' && this.#database !== '')
     return new Map(
       [...this.#others].filter(
-        ([peer, { identity }]) =>
-          own !== undefined && identity !== own && peer !== this.#port.name && this.#roster.isAlive(peer),
+        ([peer, other]) =>
+          own !== undefined && differs(other) && peer !== this.#port.name && this.#roster.isAlive(peer),
       ),
     )
   }

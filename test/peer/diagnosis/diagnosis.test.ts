@@ -80,7 +80,7 @@ t.test('a peer reports seeds that do not answer, until one does', async (t) => {
   await world.run(20_000)
   t.match(log.warnings, [/no seed answers, so this peer is alone: 127.0.0.1:9000 \(nothing listens there\); check/])
   t.match(unknown.log.warnings, [/app.internal:9000 \(the name has no address in DNS\)/])
-  t.match(empty.log.warnings, [/the seed function has listed no address, or has failed: see the event error/])
+  t.match(empty.log.warnings, [/listed no other address \(other processes named 127.0.0.1:9004 .*see the event error/])
   t.strictSame(single.log.warnings, [], 'a name that lists only this peer is a cluster of one')
   t.match(log.foundings, [/has founded a cluster: no answer from 127.0.0.1:9000, which it keeps trying/])
   member(world, 9_000)

@@ -1,5 +1,7 @@
 import t from 'tap'
+import { partsOf } from '../../../lib/work/dispatcher.js'
 import { Dispatcher, openQueue, type Queue } from '../../../lib/work/index.js'
+import { identityName } from '../../../lib/work/queues/queue-identity.js'
 import { Simulation } from '../../../simulation/index.js'
 import { until } from '../../fixtures/until.js'
 import { warningsOf } from '../../fixtures/warnings.js'
@@ -58,4 +60,23 @@ t.test('a copy of a folder is another queue, and the folder itself is not', asyn
   await until(async () => (await otherQueues(other.work, 'bill')) !== undefined)
   await until(async () => (await otherQueues(a.work, 'bill')) !== undefined)
   t.strictSame(await otherQueues(a.work, 'bill'), [other.peer.name])
+})
+
+t.test('a copy of a database is another queue, but neither a moved database nor an unknown one is', async (t) => {
+  const sim = new Simulation({ peers: 3 })
+  const places = ['', 'original', 'copy']
+  const works: Dispatcher[] = []
+  for (const [at, peer] of sim.peers.entries()) {
+    const queue = await openQueue('memory:')
+    works.push(new Dispatcher(peer, { queue }))
+    Object.assign(partsOf(works[at]).board.durable!.engine.values!, { place: async () => places[at] })
+    await queue.engine.records!.replace({ name: identityName, revision: 0, bytes: Uint8Array.of(1) }, [])
+    serve(works[at]!, 'bill')
+  }
+  const others = () => Promise.all(works.map((work) => otherQueues(work, 'bill')))
+  t.equal((await warningsOf(() => sim.run(15_000))).length, 2)
+  t.strictSame(await others(), [undefined, [sim.peers[2]!.name], [sim.peers[1]!.name]])
+  places[1] = 'copy'
+  await sim.run(6_000)
+  t.strictSame(await others(), [undefined, undefined, undefined], 'both addresses now lead to one database')
 })
