@@ -152,12 +152,13 @@ export class Throttle {
     if (isRelapse) this.#quickestMs = this.#timeoutMs
     this.#blockedAt = clock.now()
     for (let calmRounds = 0; this.#isBlocked && calmRounds < 2;) {
+      this.#expiries = 0
       const lagMs = await this.#round(isRelapse ? relapseCaution : 1)
       if (lagMs === undefined) break
       baseMs = Math.min(baseMs, lagMs)
       const room = lagMs === Infinity ? 0 : (baseMs + this.#slackMs(this.#timeoutMs) * lagShareMax) / lagMs
       // One calm round proves nothing: after a long lag, the backlog is still unread in the connections.
-      calmRounds = room > 1 && !this.#hasBacklog(clock.now()) ? calmRounds + 1 : 0
+      calmRounds = room > 1 && this.#expiries === 0 && !this.#hasBacklog(clock.now()) ? calmRounds + 1 : 0
       this.#limit = Math.max(1, this.#limit / 2, this.#limit * Math.min(room, 2))
     }
     if (this.#isBlocked && this.#hasBacklog(clock.now())) this.#liftedAt = clock.now()
