@@ -140,6 +140,12 @@ export class Throttle {
     return Math.max(timeoutMs - (this.#quickestMs ?? 0), timeoutMs / 4)
   }
 
+  /** The lag that the running calls may cause. While none expires, a lag that does not count as blocked is allowed. */
+  get #lagMsMax(): number {
+    const floorMs = this.#expiries === 0 ? this.#timeoutMs * blockedShare : 0
+    return Math.max(this.#slackMs(this.#timeoutMs) * lagShareMax, floorMs)
+  }
+
   async #regulate(isBlocked: boolean): Promise<void> {
     const clock = this.#clock
     const isRelapse = clock.now() - this.#liftedAt < relapseTimeouts * this.#timeoutMs
@@ -156,7 +162,7 @@ export class Throttle {
       const lagMs = await this.#round(isRelapse ? relapseCaution : 1)
       if (lagMs === undefined) break
       baseMs = Math.min(baseMs, lagMs)
-      const room = lagMs === Infinity ? 0 : (baseMs + this.#slackMs(this.#timeoutMs) * lagShareMax) / lagMs
+      const room = lagMs === Infinity ? 0 : (baseMs + this.#lagMsMax) / lagMs
       // One calm round proves nothing: after a long lag, the backlog is still unread in the connections.
       calmRounds = room > 1 && this.#expiries === 0 && !this.#hasBacklog(clock.now()) ? calmRounds + 1 : 0
       this.#limit = Math.max(1, this.#limit / 2, this.#limit * Math.min(room, 2))
