@@ -138,13 +138,14 @@ export class ActiveCalls {
   }
 
   /**
-   * Refuses a request that is about to begin, if it would only expire while it runs. Returns whether the request was
+   * Refuses a call that is about to begin, if it would only expire while it runs. Returns whether the call was
    * refused.
    */
   shed(call: IncomingCall, now: number): boolean {
     const { sheds, shedder, throttle, lastArrivalAt } = call.service
-    if (call.isPush || call.isStream || call.hasFollowers) return false
-    const isStale = shedder?.sheds(call, now) === true || (sheds && throttle.sheds(call, lastArrivalAt, now))
+    if (call.isPush || call.hasFollowers) return false
+    const isTooLate = !call.isStream && shedder?.sheds(call, now) === true
+    const isStale = isTooLate || (sheds && throttle.sheds(call, lastArrivalAt, now))
     if (now < call.dueAt && !isStale) return false
     this.#expire(call)
     return true

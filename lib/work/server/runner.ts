@@ -211,11 +211,11 @@ export class HandlerRunner {
     call.tookMs = port.clock.now() - call.beganAt
     service.stats.finished(call.tookMs, code !== undefined)
     this.outcomes?.add(service.name, code, call.tookMs)
-    // A stream may be meant to last until its deadline, so its expiry is no sign of overload.
-    if (service.sheds && !call.isStream) {
+    if (service.sheds) {
       const how = call.isOver ? 'aborted' : code === undefined ? 'returned' : 'threw'
       const now = call.beganAt + call.tookMs
-      service.shedder = Shedder.after(service.shedder, call, how, now)
+      // A stream may be meant to last until its deadline, so its expiry shows overload only in a blocked process.
+      if (!call.isStream) service.shedder = Shedder.after(service.shedder, call, how, now)
       service.throttle.ended(call, how, now, this.lagMs)
     }
     call.trace?.ended(thrown)

@@ -1,3 +1,4 @@
+import { Readable } from 'node:stream'
 import t from 'tap'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { systemClock } from '../../../lib/common/time/clock.js'
@@ -8,7 +9,7 @@ import { Throttle, withProbe } from '../../../lib/work/server/throttle.js'
 import { Crew } from '../fixtures/crew.js'
 
 /** A service whose process reads one message at a time, and runs cancelled tasks too. A probe takes it `probeMs`. */
-async function blocking(probeMs: number, awaitMs = 0) {
+async function blocking(probeMs: number, awaitMs = 0, how: 'request' | 'stream' = 'request') {
   const crew = await Crew.of(2)
   const ran = new Set<number>()
   let pipe: Promise<unknown> = Promise.resolve()
@@ -30,13 +31,13 @@ async function blocking(probeMs: number, awaitMs = 0) {
   const notBegun: number[] = []
   const request = async (ms: number): Promise<unknown> => {
     const id = ids++
-    return crew
-      .work(0)
-      .request('work', [id, ms], { timeout: 1_000 })
-      .catch((error: { maybeExecuted: boolean }) => {
+    const call = crew.work(0)[how]('work', [id, ms], { timeout: 1_000 })
+    return (call instanceof Promise ? call : Readable.from(call).toArray()).catch(
+      (error: { maybeExecuted: boolean }) => {
         if (!error.maybeExecuted) notBegun.push(id)
         throw error
-      })
+      },
+    )
   }
   /** Each call is retried once. */
   const load = async (count: number, everyMs: number, ms: number) => {
@@ -49,12 +50,13 @@ async function blocking(probeMs: number, awaitMs = 0) {
   return { crew, load, ran, notBegun }
 }
 
-for (const [probeMs, usualMs] of [
-  [1, 60],
-  [300, 10],
+for (const [probeMs, usualMs, how] of [
+  [1, 60, 'request'],
+  [300, 10, 'request'],
+  [1, 60, 'stream'],
 ] as const) {
-  t.test(`the backlog of a blocked process is shed as not begun, and ends (a probe takes ${probeMs} ms)`, async (t) => {
-    const { crew, load, ran, notBegun } = await blocking(probeMs)
+  t.test(`a blocked process sheds ${how}s as not begun, and recovers (a probe takes ${probeMs} ms)`, async (t) => {
+    const { crew, load, ran, notBegun } = await blocking(probeMs, 0, how)
     await load(10, 100, 400)
     await load(100, 100, usualMs)
     const after = await load(30, 100, usualMs)
