@@ -125,8 +125,11 @@ export class Server {
 
   /** After a lost connection, the caller lists the calls that it waits for. Refuses those that are unknown here. */
   verifyRunning(session: CallerSession, serials: readonly number[]): void {
+    // An answered call gets no refusal. If the connection is replaced, the refusal would overtake the repeated answer.
+    const settled = session.answers?.settled()
     for (const serial of serials) {
-      if (session.incoming.get(serial) === undefined) this.replies.refuse(session, serial, Refusal.lost)
+      const isKnown = session.incoming.get(serial) !== undefined || settled?.has(serial) === true
+      if (!isKnown) this.replies.refuse(session, serial, Refusal.lost)
     }
   }
 

@@ -1,4 +1,5 @@
 import type { Clock } from '../../common/time/clock.js'
+import { MessageKind, readU32 } from './frame.js'
 
 /** The caller is asked for a confirmation after this time, or at once for so many bytes. */
 const confirmMs = 1_000
@@ -47,8 +48,14 @@ export class KeptAnswers {
     else if (this.#probed === undefined) this.#confirmSoon()
   }
 
+  /** The serials of the calls whose last answer is kept. */
+  settled(): Set<number> {
+    const messages = this.#all().map((answer) => (answer instanceof Uint8Array ? answer : answer[1]))
+    return new Set(messages.filter(([kind]) => kind !== MessageKind.chunk).map((message) => readU32(message, 4)))
+  }
+
   repeat(): void {
-    const answers = [...(this.#probed ?? []), ...this.#recent]
+    const answers = this.#all()
     this.clear()
     for (const answer of answers) {
       if (answer instanceof Uint8Array) this.post(answer)
@@ -59,6 +66,10 @@ export class KeptAnswers {
   clear(): void {
     this.#takeRecent()
     this.#probed = undefined
+  }
+
+  #all(): Answer[] {
+    return [...(this.#probed ?? []), ...this.#recent]
   }
 
   #confirmSoon(): void {

@@ -1,5 +1,6 @@
 import t from 'tap'
 import { portOf } from '../../../lib/peer/port.js'
+import { partsOf } from '../../../lib/work/dispatcher.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { silenceMsMax } from '../../../lib/work/wire/silence.js'
 import { Crew } from '../fixtures/crew.js'
@@ -111,4 +112,25 @@ t.test('a repeated answer does not settle a call of the next dispatcher', async 
   await crew.sim.run(10)
   reset(crew)
   t.equal(await crew.value(call), 500)
+})
+
+t.test('a call is not refused as lost ahead of its repeated result', async (t) => {
+  const crew = await Crew.of(2)
+  crew.work(1).serve('it', () => 'answer')
+  await crew.sim.run(100)
+  await crew.value(crew.work(0).request('it'))
+  const [caller, worker] = [partsOf(crew.work(0)).board, partsOf(crew.work(1)).board]
+  const [send, frame] = [worker.port.send.bind(worker.port), worker.frame.bind(worker)]
+  worker.port.send = () => 0
+  const call = crew.watch(crew.work(0).request('it'))
+  await crew.sim.run(100)
+  // The caller's list of calls arrives, and in the same turn a new connection replaces the one that lost the result.
+  worker.frame = (bytes, from) => {
+    frame(bytes, from)
+    worker.frame = frame
+    worker.port.send = send
+    worker.linkUp(from)
+  }
+  caller.linkUp(worker.port.name)
+  t.equal(await crew.value(call), 'answer')
 })
