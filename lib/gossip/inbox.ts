@@ -82,7 +82,7 @@ export class Inbox {
         break
       }
       case Message.table:
-        running.tables.receive(reader, header.name, sender, via, now)
+        running.tables.receive(reader, header, sender, via, now)
         break
       case Message.omission:
         if (sender !== undefined) running.omissions.receive(reader, sender)

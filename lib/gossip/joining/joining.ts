@@ -325,7 +325,7 @@ export class Joining {
   }
 
   /** Called when this peer has fetched the shared tables of `peer`. */
-  pulled(peer: string, now: number): void {
+  pulled(peer: Header, now: number): void {
     this.#sources.pulled(peer)
     if (this.#nextTick < Infinity) this.#nextTick = Math.min(this.#nextTick, now)
   }

@@ -126,9 +126,10 @@ export class Sources {
   }
 
   /** Called when this peer has fetched the shared tables of a source. */
-  pulled(peer: string): void {
-    const source = this.#sources.get(peer)
-    if (source !== undefined) this.#holdTables(source)
+  pulled({ name, incarnation }: Header): void {
+    const source = this.#sources.get(name)
+    // After a restart, an empty successor answers at the source's address. It lacks the tables that were listed.
+    if (source?.incarnation === incarnation) this.#holdTables(source)
   }
 
   #holdTables(source: Source): void {

@@ -1,4 +1,5 @@
 import { Reader, Writer } from '../wire/bytes.js'
+import type { Header } from '../wire/message.js'
 import type { Outbox } from '../spread/outbox.js'
 import { endsStep, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
@@ -53,7 +54,7 @@ export interface PullingParts {
   /** Entries have arrived. */
   progressed(count: number, now: number): void
   /** This peer holds all that the source held when it was asked. `sums` are the source's, if they differed. */
-  finished(source: string, wish: Wish, sums: TableSums | undefined, now: number): void
+  finished(source: Header, wish: Wish, sums: TableSums | undefined, now: number): void
 }
 
 /**
@@ -143,13 +144,13 @@ export class Pulling {
   }
 
   /** Handles an answer of a source. */
-  receive(source: string, step: number, number: number, reader: Reader, now: number): void {
+  receive(source: Header, step: number, number: number, reader: Reader, now: number): void {
     const pull = this.#current
-    if (pull?.source !== source || pull.number !== number || pull.isListing === true) return
+    if (pull?.source !== source.name || pull.number !== number || pull.isListing === true) return
     pull.activeAt = now
     if (step === Step.buckets) {
       const buckets = this.#parts.store.sums.compareBuckets(reader, pull.wish.isDeep)
-      return buckets.isEmpty ? this.#finish(pull, now) : this.#request(pull, buckets)
+      return buckets.isEmpty ? this.#finish(source, pull, now) : this.#request(pull, buckets)
     }
     const batch = step === Step.busy ? 'lost' : pull.parts.receive(reader)
     if (batch === 'lost') return this.#repeat(pull, now + busyMs)
@@ -158,7 +159,7 @@ export class Pulling {
     this.#parts.progressed(pull.entries.merged - merged, now)
     if (pull.entries.sums === undefined) return
     const { rest } = pull
-    if (rest === undefined) this.#finish(pull, now)
+    if (rest === undefined) this.#finish(source, pull, now)
     else this.#request(Object.assign(pull, this.#round(source)), rest)
   }
 
@@ -170,9 +171,9 @@ export class Pulling {
     if (waiting !== undefined) this.want(source, waiting)
   }
 
-  #finish({ source, wish, entries }: Pull, now: number): void {
+  #finish(source: Header, { wish, entries }: Pull, now: number): void {
     this.#current = undefined
-    this.#slow.delete(source)
+    this.#slow.delete(source.name)
     this.#parts.finished(source, wish, entries.sums, now)
   }
 

@@ -1,4 +1,5 @@
 import type { Reader } from '../wire/bytes.js'
+import type { Header } from '../wire/message.js'
 import type { GossipConfig } from '../config.js'
 import type { Send } from '../effects.js'
 import type { KeySpace } from '../state/keyspace.js'
@@ -38,7 +39,7 @@ export interface ReplicationParts {
   /** Entries have arrived from a source. */
   progressed(now: number): void
   /** Called when this peer has fetched all entries that a source held at the time of the request. */
-  pulled(source: string, now: number): void
+  pulled(source: Header, now: number): void
   /** A repair has brought entries, which other peers may lack too. */
   learned(now: number): void
 }
@@ -224,13 +225,13 @@ export class Replication {
     this.#review(now)
   }
 
-  #finished(source: string, wish: Wish, sums: TableSums | undefined, now: number): void {
+  #finished(source: Header, wish: Wish, sums: TableSums | undefined, now: number): void {
     const { outbox, mesh } = this.#parts
     const own = this.#store.sums
     if (wish.isDeep) this.#parts.pulled(source, now)
-    if (wish.isAwaited === true) outbox.stream('repair', source, [beginStep(outbox, Step.holds, 0).take()])
+    if (wish.isAwaited === true) outbox.stream('repair', source.name, [beginStep(outbox, Step.holds, 0).take()])
     const differs = sums !== undefined && (wish.isDeep ? sums.deep !== own.deep : sums.values !== own.values)
-    const member = mesh.named(source)
+    const member = mesh.named(source.name)
     if (differs && wish.isOffered !== true && member) this.#offer(member, wish.isDeep ? offerFlags.deep : 0)
     if (!this.#hasLearned) return
     this.#hasLearned = false
@@ -271,7 +272,8 @@ export class Replication {
   // ---- input
 
   /** Handles a message. Throws `Malformed`. */
-  receive(reader: Reader, name: string, sender: Member | undefined, via: Send['via'], now: number): void {
+  receive(reader: Reader, header: Header, sender: Member | undefined, via: Send['via'], now: number): void {
+    const { name } = header
     this.#now = now
     const step = reader.u8()
     const number = reader.varint()
@@ -287,7 +289,7 @@ export class Replication {
       case Step.buckets:
       case Step.entries:
       case Step.busy:
-        this.#pulling.receive(name, step, number, reader, now)
+        this.#pulling.receive(header, step, number, reader, now)
         return this.#store.keepBudgets(now)
       case Step.offer:
         return sender && this.#onOffer(sender, reader.u8(), reader.u32())
