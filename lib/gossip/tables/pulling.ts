@@ -160,7 +160,7 @@ export class Pulling {
     if (pull.entries.sums === undefined) return
     const { rest } = pull
     if (rest === undefined) this.#finish(source, pull, now)
-    else this.#request(Object.assign(pull, this.#round(source)), rest)
+    else this.#request(Object.assign(pull, this.#round(pull.source)), rest)
   }
 
   #repeat({ source, wish }: Pull, at: number): void {
