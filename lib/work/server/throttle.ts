@@ -20,7 +20,7 @@ const roundShare = 1 / 4
 const expiriesMin = 3
 /** A process that blocks again within so many timeouts shows that the limit was lifted too early. */
 const relapseTimeouts = 5
-/** After such a relapse, the process must be free for so many times as long, and calls so many times as harmless. */
+/** After such a relapse, this factor lengthens the free time that lifts the limit, and lowers the harmless lag. */
 const relapseCaution = 4
 /** Shorter timeouts count as this long. Otherwise one impatient caller would make a healthy process seem blocked. */
 const timeoutMsMin = 200
