@@ -94,7 +94,10 @@ export class PushInbox {
     this.#requests = this.#board.server.services.get(serviceName) as LocalService
     // This service needs no limit of its own, because pushes take the slots of the requests.
     this.#withdraw = work.serve(pushServiceName, (input, call) => this.#accept(input, call), { concurrency: 1_000_000 })
-    ;(this.#board.server.services.get(pushServiceName) as LocalService).isOfLayer = true
+    const pushes = this.#board.server.services.get(pushServiceName) as LocalService
+    pushes.isOfLayer = true
+    // Pushes arrive as streams, which a blocked agent would otherwise shed.
+    pushes.sheds = false
     this.#unobserve = port.observe({ started: () => (this.#isLeaving = false), stopping: () => this.abandon() })
   }
 

@@ -143,7 +143,7 @@ export class ActiveCalls {
    */
   shed(call: IncomingCall, now: number): boolean {
     const { sheds, shedder, throttle, lastArrivalAt } = call.service
-    if (call.isPush || call.hasFollowers) return false
+    if (call.isPush || call.hasFollowers || (call.isStream && !sheds)) return false
     const isTooLate = !call.isStream && shedder?.sheds(call, now) === true
     const isStale = isTooLate || (sheds && throttle.sheds(call, lastArrivalAt, now))
     if (now < call.dueAt && !isStale) return false

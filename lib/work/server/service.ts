@@ -23,7 +23,7 @@ export class Service<C extends Indexed = Indexed> {
   readonly settings: ServiceSettings
   /** Shared by calls and durable jobs. */
   readonly slots: AdmissionQueue<C | JobTurn>
-  /** False if the service's handler sheds and throttles calls by itself. */
+  /** False if the service's handler sheds and throttles calls by itself, or if its calls must never be shed. */
   sheds = true
   shedder: Shedder | undefined
   lastArrivalAt = -Infinity
