@@ -96,8 +96,6 @@ export class PushInbox {
     this.#withdraw = work.serve(pushServiceName, (input, call) => this.#accept(input, call), { concurrency: 1_000_000 })
     const pushes = this.#board.server.services.get(pushServiceName) as LocalService
     pushes.isOfLayer = true
-    // Pushes arrive as streams, which a blocked agent would otherwise shed.
-    pushes.sheds = false
     this.#unobserve = port.observe({ started: () => (this.#isLeaving = false), stopping: () => this.abandon() })
   }
 

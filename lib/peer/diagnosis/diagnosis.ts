@@ -170,7 +170,8 @@ export class Diagnosis {
       // The subject names the order of magnitude, so that a much longer stall is reported as a new problem.
       subject: `from ${4 ** Math.floor(Math.log2(seconds) / 2)} s`,
       cause: `this process stood still for about ${seconds} s`,
-      remedy: 'look for synchronous code, a CPU limit, swapping or a paused machine',
+      remedy:
+        'look for synchronous code, a CPU limit, swapping or a paused machine; lower the concurrency of handlers that compute',
     })
   }
 

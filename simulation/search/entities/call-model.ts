@@ -1,3 +1,4 @@
+import { recoveryMsOf } from './plan.js'
 import type { Allowances } from './allowances.js'
 import type { EntityCall, Run } from './history.js'
 import { deadEndOf, type Operation } from './linearizable.js'
@@ -43,7 +44,7 @@ function checkEnd(allowances: Allowances, call: EntityCall, check: Check): void 
   if (from >= history.healedAt) check('healed', answer !== undefined, from, text)
   if (step.surge !== undefined) {
     const { key, endsAt, slowMs } = step.surge
-    if (from >= endsAt + 2 * step.timeout) check('recovers', answer !== undefined, from, text)
+    if (from >= endsAt + recoveryMsOf(step)) check('recovers', answer !== undefined, from, text)
     if (step.key !== key && slowMs > 0) check('apart', answer !== undefined, from, text)
   }
   if (error === undefined) return

@@ -1,6 +1,15 @@
 /** Draws a plan of entities. Each seed first draws which methods and faults it has at all. */
 import { happens, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
-import type { CallStep, Command, Fault, Method, Plan, Step, World } from './plan.js'
+import {
+  recoveryMsOf,
+  type CallStep,
+  type Command,
+  type Fault,
+  type Method,
+  type Plan,
+  type Step,
+  type World,
+} from './plan.js'
 
 const features = ['delete', 'throw', 'keep', 'slow', 'abort'] as const
 const faults = ['crash', 'stop', 'outage', 'stall', 'cut', 'refuse', 'away', 'fail', 'slow', 'late', 'jump'] as const
@@ -59,7 +68,7 @@ function drawSurges(drawn: World, random: Random): Plan {
     const [slowMs, takesMs] = [isQueue ? 0 : timeout * oneOf(0.15, 0.6, 3), timeout * oneOf(0, 0.05, 0.3)]
     const [machine, key, everyMs] = [random.below(world.machines), random.below(2), timeout / oneOf(10, 40)]
     steps.push({ op: 'surge', machine, key, ms, slowMs, takesMs, heeds: happens(random, 0.5), timeout, everyMs })
-    steps.push({ op: 'wait', ms: ms + 4 * timeout })
+    steps.push({ op: 'wait', ms: ms + recoveryMsOf({ timeout, takesMs }) + 2 * timeout })
   }
   return { world, steps }
 }

@@ -99,3 +99,8 @@ export interface Plan {
   readonly world: World
   readonly steps: readonly Step[]
 }
+
+/** How long a key may fail after the cause of its overload has ended. Shedding begins after eight late calls. */
+export function recoveryMsOf({ timeout, takesMs }: Pick<CallStep, 'timeout' | 'takesMs'>): number {
+  return 2 * timeout + 8 * takesMs
+}

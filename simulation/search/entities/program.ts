@@ -8,7 +8,7 @@ import { portOf } from '../../../lib/peer/port.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { CallError, Dispatcher, type MemoryQueue } from '../../../lib/work/index.js'
 import type { EntityCall, EntityHistory, Instance, Listener, Process, Run, Seen } from './history.js'
-import type { CallStep, Command, Method, Surge, World } from './plan.js'
+import { recoveryMsOf, type CallStep, type Command, type Method, type Surge, type World } from './plan.js'
 
 /** What the programs of a run have in common. */
 export interface EntitySetting {
@@ -129,7 +129,8 @@ export class EntityProgram {
     const { now } = this.#setting
     const surge = { key, endsAt: now() + ms, slowMs }
     const step = { op: 'call', method: 'write', heeds, timeout, surge } as const
-    for (let count = 0; now() < surge.endsAt + 3 * timeout && this.isRunning; await sleep(this.#clock, everyMs)) {
+    const lastAt = surge.endsAt + recoveryMsOf({ timeout, takesMs }) + timeout
+    for (let count = 0; now() < lastAt && this.isRunning; await sleep(this.#clock, everyMs)) {
       this.call({ ...step, key, takesMs })
       if (count++ % 8 === 0) this.call({ ...step, key: key + 1, takesMs: 0 })
     }

@@ -182,9 +182,9 @@ t.test('a backlog of calls that expire is shed as not begun, and other methods k
       calls.push(Promise.allSettled([stub.read(), stub.peek()]))
     return calls
   }
-  const calls = await load(100)
+  const calls = await load(160)
   isDown = false
-  calls.push(...(await load(80)))
+  calls.push(...(await load(160)))
   const late = await load(20)
   const outcomes = await cluster.until(Promise.all([...calls, ...late]))
   t.ok(outcomes.slice(-20).every(([read, peek]) => read.status === 'fulfilled' && peek.status === 'fulfilled'))

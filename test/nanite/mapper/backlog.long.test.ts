@@ -10,6 +10,33 @@ t.test('a burst beyond the room of the agent runs completely and in order', asyn
   t.strictSame([lost, mapper.pending], [[], 0])
 })
 
+t.test('an agent whose requests time out, and whose process blocks, runs each push in order', async (t) => {
+  const { sim, mapper, sent, lost } = await post(300, 1, () => ({ prefetch: 1 }))
+  let unanswered = 0
+  for (const i of numbers(60)) {
+    mapper.push('/mail/send', i)
+    for (const _ of numbers(3)) {
+      mapper.request(
+        '/mail/send',
+        -1,
+        { timeout: 1 },
+        (results) => void (unanswered += Number(!Object.keys(results ?? {}).length)),
+      )
+    }
+    if (i % 10 === 9) sim.pause(0, 1_200)
+    await sim.run(400)
+  }
+  await sim.run(60_000)
+  t.ok(unanswered > 100, `${unanswered} requests were not answered`)
+  t.equal(
+    sent()
+      .filter((i) => i !== -1)
+      .join(),
+    numbers(60).join(),
+  )
+  t.strictSame(lost, [])
+})
+
 t.test('pushes of two mappers wait for the same full agent, also with a target or all', async (t) => {
   const { cluster, sim, mapper, sent, lost } = await post(1, 1, () => ({ prefetch: 64 }))
   const other = new Mapper(cluster.peer(1))

@@ -50,7 +50,7 @@ function newAdvertiser() {
   const port = new FakePort()
   const server = new Server(port as unknown as PeerPort, { maxPayloadBytes: 1e6, maxHeldBytes: 1e6, stacks: false })
   const adverts = new Advertiser(port as unknown as PeerPort, server, new Roster(() => undefined), new Map(), new Map())
-  const service = new Service('double', (n: number) => 2 * n, serviceSettings({}), port.clock)
+  const service = new Service('double', (n: number) => 2 * n, serviceSettings({}))
   server.services.set(service.name, service)
   return { port, adverts, service }
 }
