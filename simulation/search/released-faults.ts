@@ -43,7 +43,7 @@ const noCallKeys = commands((command) => {
   return rest
 })
 
-/** Faults of all releases, up to 1.2.0. */
+/** Faults of the releases up to 1.2.0. */
 export const releasedFaults: Readonly<Record<string, Switch>> = {
   /** A handler hangs with its slot and its source if the call ends while it waits for either. */
   'cancelled-download-leaks-slot': 'callFrees',

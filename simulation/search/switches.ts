@@ -12,11 +12,16 @@ export function isEarlyRelease({ Telepathine }: Release): boolean {
   return !('isComplete' in Telepathine.prototype)
 }
 
+/** Whether a release is 1.2.0 or earlier, and so has the `releasedFaults`. */
+export function isOldRelease({ Telepathine }: Release): boolean {
+  return !('isFounder' in Telepathine.prototype)
+}
+
 /** The names of the faults that a run must avoid. */
-export function switchesFor(isBesideRelease: boolean, isBesideEarlyRelease = isBesideRelease): string[] {
+export function switchesFor(isBesideOldRelease: boolean, isBesideEarlyRelease = isBesideOldRelease): string[] {
   return Object.keys({
     ...(isBesideEarlyRelease && earlyFaults),
-    ...(isBesideRelease && releasedFaults),
+    ...(isBesideOldRelease && releasedFaults),
     ...openFaults,
   })
 }
