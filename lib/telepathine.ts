@@ -171,7 +171,7 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   /**
    * Whether this peer has found no cluster to copy, and has founded one. It first waits up to 1.5 seconds for former
    * members, unless it has port 0 and no seeds, and 5 seconds for seeds that do not answer. It keeps dialling those
-   * seeds.
+   * seeds. It also waits 5 seconds if its address or a seed is a host name other than `localhost`.
    */
   get isFounder(): boolean {
     return this.isComplete && this.#parts.gossip.isFounder

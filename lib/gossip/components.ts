@@ -41,7 +41,7 @@ interface Core {
   readonly announce: Announce
   readonly start: Start
   /** Called when a member has answered a request. */
-  answered(member: Member): void
+  answered(member: Member, address: string): void
 }
 
 export interface Components {
@@ -142,9 +142,9 @@ export function assemble(core: Core, incarnation: number, now: number): Componen
     differences,
     joining,
     seeds,
-    answered: (member, askedAt, at) => {
+    answered: (member, address, askedAt, at) => {
       waking.answered(member, askedAt, at)
-      core.answered(member)
+      core.answered(member, address)
     },
   })
   const antiEntropy = new AntiEntropy({ config, mesh, random, requests, differences, exchanges })
@@ -166,7 +166,7 @@ export function assemble(core: Core, incarnation: number, now: number): Componen
     antiEntropy,
     joining,
     seeds,
-    former: new FormerMembers({ ...joinParts, seeds }),
+    former: new FormerMembers({ ...joinParts, seeds, start: core.start }),
     tables,
     omissions,
   }

@@ -163,7 +163,7 @@ export class Gossip {
     name: string,
     incarnation: number,
     now: number,
-    how: Partial<Pick<Start, 'hasNewPort' | 'rejections'>> = {},
+    how: Partial<Omit<Start, 'hasSeeds' | 'stoppedMs'>> = {},
   ): void {
     this.#now = this.#startedAt = now
     const hasOtherSignatures = this.#signatureProvider !== undefined && name !== this.name
@@ -183,6 +183,8 @@ export class Gossip {
         store: this.tables,
         start: {
           hasNewPort: false,
+          isSeed: () => false,
+          usesHostNames: () => false,
           rejections: () => 0,
           ...how,
           hasSeeds: () => this.hasSeeds,
@@ -194,7 +196,7 @@ export class Gossip {
           withdraw: (key, at) => void this.delete(key, at, true),
         },
         announce: (kind, member, beat, at) => this.#announce(kind, member, beat, at),
-        answered: (member) => this.#leaving?.answered(member),
+        answered: (member, address) => this.#leaving?.answered(member, address),
       },
       incarnation,
       now,
@@ -461,7 +463,8 @@ export class Gossip {
     this.#now = now
     const { mesh, liveness, links, transfers, broadcast, exchanges, seeds, joining } = this.#running
     this.#leaving?.changed(now)
-    if (how !== 'closed') this.#leaving?.failed(peer)
+    if (how === 'closed') this.#leaving?.closed(peer, now)
+    else this.#leaving?.failed(peer)
     if (how !== 'closed') joining.failed(peer, now)
     transfers.stop(peer)
     exchanges.disconnected(peer)

@@ -14,7 +14,7 @@ import { Certificates } from '../net/auth/certificates.js'
 import type { LinkDown, OpenOptions, PortServer, Security, Transport, TransportHandlers } from '../net/transport.js'
 import { awaited, type Clock } from '../common/time/clock.js'
 import { findOwnAddress } from './auto-address.js'
-import { SeedAddresses, type SeedFunction } from './seed-addresses.js'
+import { hasHostName, SeedAddresses, type SeedFunction } from './seed-addresses.js'
 import { SeedCalls } from './seed-calls.js'
 import { SeedLookups } from './seed-lookups.js'
 import { Snapshot } from './snapshot.js'
@@ -159,8 +159,11 @@ export class Host {
     const name = formatAddress(bound.host, bound.port)
     log('%s begins incarnation %d', name, this.#incarnation)
     this.#running = true
+    const isNamed = hasHostName(name)
     gossip.start(name, this.#incarnation, clock.now(), {
       hasNewPort: port === 0,
+      isSeed: () => this.#seeds.includes(name),
+      usesHostNames: () => isNamed || this.#seeds.hasHostName,
       rejections: () => owner.rejections?.() ?? 0,
     })
     for (const seed of new Set([...this.#seeds.of(name), ...this.#knownPeers])) {
@@ -197,6 +200,7 @@ export class Host {
       transport,
       clock,
       isLive: (peer) => gossip.peer(peer)?.state === 'alive',
+      isJoined: (address) => gossip.isJoined(address),
       busy: setBusy('names'),
       found,
     })

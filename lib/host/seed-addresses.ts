@@ -22,6 +22,10 @@ export class SeedAddresses {
   readonly #given = new Set<string>()
   readonly #mapped: ReturnType<typeof addressLookup>
   #function: SeedFunction | undefined
+  /** The last result of the function. */
+  #listed: readonly string[] = []
+  /** Whether a seed, or an address from the function, has had a host name other than `localhost`. */
+  hasHostName = false
   /** Further hosts at which this peer listens. */
   ownHosts: ReadonlySet<string> = new Set()
 
@@ -51,7 +55,10 @@ export class SeedAddresses {
     const list = this.#function
     const listed: unknown = list === undefined ? [] : await list()
     if (!Array.isArray(listed)) throw refuse('its result', listed, 'an array of addresses', 'ERR_ADDRESS')
-    return [...new Set(Array.from(listed, canonical))]
+    const addresses = [...new Set(Array.from(listed, parseSeed))]
+    this.#listed = addresses
+    this.hasHostName ||= addresses.some(hasHostName)
+    return addresses
   }
 
   /**
@@ -59,14 +66,20 @@ export class SeedAddresses {
    * @throws TelepathineError `ERR_ADDRESS`
    */
   add(seed: unknown): string {
-    const address = canonical(seed)
+    const address = parseSeed(seed)
     this.#addresses.add(address)
+    this.hasHostName ||= hasHostName(address)
     return address
   }
 
   /** The seeds of the peer `name`: all addresses except its own. */
   of(name: string): string[] {
     return [...this.#addresses].filter((address) => !this.isOwn(address, name))
+  }
+
+  /** Whether the peer `name` is one of its own seeds. */
+  includes(name: string): boolean {
+    return [...this.#addresses, ...this.#listed].some((address) => this.isOwn(address, name))
   }
 
   /** All seeds, for a peer that has no name yet. */
@@ -82,7 +95,7 @@ export class SeedAddresses {
   /** The host name and port that a dial of a seed uses. Undefined for an IP address, and for `localhost`. */
   hostNameOf(seed: string): Address | undefined {
     const target = this.targetOf(seed)
-    return familyOf(target.host) === 0 && !isLoopback(target.host) ? target : undefined
+    return isHostName(target.host) ? target : undefined
   }
 
   /** Whether an address leads to the peer `name`: directly, through the address map, or as `localhost`. */
@@ -95,7 +108,20 @@ export class SeedAddresses {
   }
 }
 
-function canonical(seed: unknown): string {
-  const { host, port } = parseAddress(seed, 1)
+/** Whether the host of an address is a name other than `localhost`. */
+export function hasHostName(address: string): boolean {
+  return isHostName(parseAddress(address).host)
+}
+
+function isHostName(host: string): boolean {
+  return familyOf(host) === 0 && !isLoopback(host)
+}
+
+/**
+ * Returns the canonical form of a seed. Seeds often come from a split list, so white space around them is ignored.
+ * @throws TelepathineError `ERR_ADDRESS`
+ */
+export function parseSeed(seed: unknown): string {
+  const { host, port } = parseAddress(typeof seed === 'string' ? seed.trim() : seed, 1)
   return formatAddress(host, port)
 }

@@ -10,6 +10,8 @@ const log = createDebug('telepathine:host')
 
 /** Time between two look-ups of a host name, and between two calls of the seed function. */
 export const lookEveryMs = 5_000
+/** The same for a name that leads to no live peer. Its seed may return at a new address, and waits only 5 s there. */
+const missingEveryMs = 1_000
 /** The first pause after a failure, while there is no list yet. It doubles, and ends with the next regular look. */
 export const retryMs = 100
 
@@ -22,6 +24,8 @@ export interface SeedLookupParts {
   readonly clock: Clock
   /** Whether a name is that of a live peer. */
   isLive(name: string): boolean
+  /** Whether the peer behind a seed or a listed address is alive. Its name can differ from the address. */
+  isJoined(address: string): boolean
   /** Reports whether a name has yet to list its addresses. */
   busy(isBusy: boolean): void
   /** Receives the present addresses of a seed, with the peer's name in place of its own addresses. */
@@ -33,11 +37,12 @@ export class SeedLookups {
   readonly #parts: SeedLookupParts
   /** Seeds with a look-up in progress. */
   readonly #pending = new Set<string>()
-  /** Seeds that have listed an address. */
-  readonly #listed = new Set<string>()
+  /** Seeds that have listed an address, with their latest addresses. */
+  readonly #listed = new Map<string, readonly string[]>()
   /** Seeds that have not listed an address yet, each with a function that cancels its next try. */
   readonly #unlisted = new Map<string, (() => void) | undefined>()
   #cancelTimer: (() => void) | undefined
+  #sinceLookMs = 0
   #isFinishing = false
   #isStopped = false
 
@@ -47,14 +52,20 @@ export class SeedLookups {
 
   /** Looks up a seed if its host is a name, now and from now on. */
   follow(seed: string): void {
-    const { name, seeds, transport, clock } = this.#parts
+    const { seeds, transport, clock } = this.#parts
     const target = seeds.hostNameOf(seed)
     if (target === undefined || transport.addressesOf === undefined || this.#isFinishing) return
-    this.#cancelTimer ??= clock.after(lookEveryMs, () => {
-      this.#cancelTimer = undefined
-      for (const each of seeds.of(name)) this.follow(each)
-    })
+    this.#cancelTimer ??= clock.after(missingEveryMs, () => this.#lookAgain())
     if (!this.#pending.has(seed) && !this.#parts.isLive(seed)) void this.#lookUp(seed, target.host, target.port)
+  }
+
+  #lookAgain(): void {
+    const { name, seeds, clock } = this.#parts
+    this.#cancelTimer = clock.after(missingEveryMs, () => this.#lookAgain())
+    this.#sinceLookMs = (this.#sinceLookMs + missingEveryMs) % lookEveryMs
+    const isAlive = (address: string): boolean => this.#parts.isJoined(address) || seeds.isOwn(address, name)
+    const missing = [...this.#listed].filter(([, addresses]) => !addresses.some(isAlive)).map(([seed]) => seed)
+    for (const seed of this.#sinceLookMs === 0 ? seeds.of(name) : missing) this.follow(seed)
   }
 
   /** Begins no further look-up. The results of pending look-ups are still used. */
@@ -91,7 +102,7 @@ export class SeedLookups {
     }
     this.#pending.delete(seed)
     if (addresses?.length) {
-      this.#listed.add(seed)
+      this.#listed.set(seed, addresses)
       this.#unlisted.delete(seed)
     } else if ((isFirst || pauseMs > retryMs) && pauseMs < lookEveryMs / 2 && !this.#isFinishing) {
       const again = (): void => void this.#lookUp(seed, host, port, 2 * pauseMs)

@@ -5,7 +5,8 @@ import { createDebug } from '../common/debug.js'
 import { describe } from '../common/arguments.js'
 import { systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
-import { formatAddress, parseAddress } from '../net/address/address.js'
+import { parseSeed } from '../host/seed-addresses.js'
+import { parseAddress } from '../net/address/address.js'
 import { checkOptions } from '../peer/option-checks.js'
 import type { TelepathineOptions } from '../peer/options.js'
 import { portOf } from '../peer/port.js'
@@ -127,8 +128,7 @@ export class Servent extends EventEmitter {
    * @throws TelepathineError `ERR_ADDRESS`
    */
   addPeer(address: string): boolean {
-    const { host, port } = parseAddress(address, 1)
-    const seed = formatAddress(host, port)
+    const seed = parseSeed(address)
     this.#seeds.add(seed)
     if (this.#mesh === undefined) {
       this.#starting ??= this.#listenSoon()

@@ -101,10 +101,63 @@ t.test('a peer with a host name counts as listed by a name with several addresse
         transport: { addressesOf: async () => hosts },
         clock: new World({ seed: 1 }).addMachine().boot(),
         isLive: () => false,
+        isJoined: () => false,
         busy: () => {},
         found: (_, addresses) => resolve(addresses),
       }).follow('peers:9000')
     })
   t.strictSame(await listed(['10.0.0.1']), ['10.0.0.1:9000'])
   t.strictSame(await listed(['10.0.0.1', '10.0.0.2']), ['10.0.0.1:9000', '10.0.0.2:9000', 'pod-1:9000'])
+})
+
+t.test('a lone peer founds a cluster after 5 s if its seed is a host name, and sooner otherwise', async (t) => {
+  const service = new Service(1, 1)
+  service.add(() => [], 1)
+  const founders = (): boolean[] => service.peers.map(({ peer }) => peer.isFounder)
+  service.start(0, 1)
+  await service.run(1_500)
+  t.strictSame(founders(), [false, true])
+  await service.run(3_400)
+  t.strictSame(founders(), [false, true])
+  await service.run(300)
+  t.strictSame(founders(), [true, true])
+})
+
+t.test('peers that start together with a seed name have one founder', async (t) => {
+  for (const gapMs of [0, 30, 700]) {
+    const service = new Service(4, 1)
+    for (const at of [3, 1, 0, 2]) {
+      service.start(at)
+      await service.run(gapMs)
+    }
+    await service.run(6_000)
+    t.ok(service.peers.every(({ peer }) => peer.isComplete))
+    t.equal(service.peers.filter(({ peer }) => peer.isFounder).length, 1, `${gapMs} ms apart`)
+  }
+})
+
+t.test('a named seed that returns at a new address copies the cluster, while dials of the old one hang', async (t) => {
+  for (let awayMs = 20_000; awayMs < 25_000; awayMs += 900) {
+    const service = new Service(3, 1)
+    const [, member, successor] = service.peers.map(({ peer }) => peer)
+    service.list(0)
+    service.start(0, 1)
+    await service.run(6_000)
+    member!.map('settings').set('mode', 'chosen')
+    service.world.network.partition([0], [1, 2])
+    await service.run(awayMs)
+    service.list(2)
+    service.start(2)
+    await service.run(2_000)
+    t.strictSame([successor!.map('settings').get('mode'), successor!.isFounder], ['chosen', false], `${awayMs} ms`)
+  }
+})
+
+t.test('seeds may have spaces and line ends around them', async (t) => {
+  const seeds = new SeedAddresses({})
+  seeds.give([' :1', 'localhost:2\r\n', '\uFEFF\t[::1]:3 '])
+  t.strictSame([seeds.all(), seeds.hasHostName], [['127.0.0.1:1', 'localhost:2', '[::1]:3'], false])
+  seeds.give(() => [' web:4\r'])
+  t.strictSame([await seeds.call(), seeds.hasHostName], [['web:4'], true])
+  t.throws(() => seeds.add('web :4'), { code: 'ERR_ADDRESS' })
 })

@@ -1,6 +1,7 @@
 import { dropOldest } from '../../common/pure/bounded.js'
 import { happens } from '../../common/pure/random.js'
 import type { Member } from '../membership/member.js'
+import type { Start } from './joining.js'
 import type { Seeds } from './seeds.js'
 import type { JoinParts } from './parts.js'
 
@@ -12,11 +13,14 @@ const callers = 6
 /** The forgotten members take turns, with one dial after each pause. */
 const dialPauseMs = 15_000
 
-type Parts = JoinParts & { readonly seeds: Seeds }
+type Parts = JoinParts & { readonly seeds: Seeds; readonly start: Pick<Start, 'isSeed'> }
 
 /**
  * Keeps trying the addresses of former members. A peer that restarts at such an address would otherwise found an empty
  * cluster if none of its seeds runs. A forgotten member may be on the other side of a long partition.
+ *
+ * A member that left in order is tried only while all seeds are down. Otherwise its successor finds the cluster by
+ * itself, and a call could only draw in an unrelated program on the same port.
  */
 export class FormerMembers {
   readonly #parts: Parts
@@ -62,6 +66,8 @@ export class FormerMembers {
   }
 
   #stopped(): string[] {
-    return [...this.#parts.mesh.stopped].slice(-formerMax).map(({ name }) => name)
+    const { mesh, seeds, start } = this.#parts
+    const members = seeds.areDown && !start.isSeed() ? [...mesh.stopped] : mesh.dead()
+    return members.slice(-formerMax).map(({ name }) => name)
   }
 }

@@ -10,6 +10,8 @@ import type { JoinParts } from './parts.js'
  * does not found a second cluster.
  */
 const graceMs = 1_200
+/** With host names a founder waits this much longer, 5 s in all, because members must first look up its new address. */
+const lookUpMs = 3_800
 /** How long a peer waits for a seed that does not answer, and for a copy that makes no progress. */
 const patienceMs = 5_000
 /** How long the state `checking` waits for a silent peer. */
@@ -28,6 +30,10 @@ export interface Start {
   /** Whether the system has chosen the peer's port. No former member is dialling such a port. */
   readonly hasNewPort: boolean
   hasSeeds(): boolean
+  /** Whether the peer's own address is among its seeds. */
+  isSeed(): boolean
+  /** Whether the peer's own address, or one of its seeds, is a host name other than `localhost`. */
+  usesHostNames(): boolean
   /** The number of seeds that currently reject the peer. */
   rejections(): number
 }
@@ -117,11 +123,12 @@ export class Joining {
     const answered = sources.all().filter((source) => source.state !== undefined && !sources.isLost(source))
     const complete = answered.find(({ state }) => state === 'complete')
     if (complete !== undefined) sources.ask(complete.address, 'logs', now)
+    const patientUntil = this.#patientUntil + this.#lookUpMs
     const awaited = answered.filter(({ state, isSeed, address }) => {
       // A seed that started a moment later is still in its grace period. Giving up first would found two clusters.
-      if (state === 'seeking') return isSeed && now < this.#patientUntil + graceMs
+      if (state === 'seeking') return isSeed && now < patientUntil + graceMs
       // If the seeds find only each other, the seed with the lowest name founds the cluster.
-      if (state === 'gathering') return isSeed && address < mesh.self.name && now < this.#patientUntil
+      if (state === 'gathering') return isSeed && address < mesh.self.name && now < patientUntil
       return state === 'receiving' || (state === 'rejected' && isSeed)
     })
     const open = this.#openSeeds(now)
@@ -130,7 +137,7 @@ export class Joining {
       ...awaited.map(({ address }) => address),
     ]
     for (const address of asked.slice(0, sourcesMax)) sources.ask(address, 'state', now)
-    if (now >= this.#patientUntil + 2 * graceMs) this.#announce()
+    if (now >= patientUntil + 2 * graceMs) this.#announce()
     return complete !== undefined || awaited.length > 0 || this.#isSeeking(open, now)
   }
 
@@ -208,12 +215,16 @@ export class Joining {
 
   // ---- whom the peer waits for
 
-  #isInGrace(now: number): boolean {
-    return now < this.#graceUntil && (!this.#start.hasNewPort || this.#start.hasSeeds())
+  get #lookUpMs(): number {
+    return this.#start.usesHostNames() ? lookUpMs : 0
+  }
+
+  #isInGrace(now: number, longerMs = 0): boolean {
+    return now < this.#graceUntil + longerMs && (!this.#start.hasNewPort || this.#start.hasSeeds())
   }
 
   #isSeeking(open: readonly string[], now: number): boolean {
-    if (open.length > 0 || this.#isInGrace(now)) return true
+    if (open.length > 0 || this.#isInGrace(now, this.#lookUpMs)) return true
     return now < this.#patientUntil && (this.isLookingUp || this.#sources.all().some(({ isAwaited }) => isAwaited))
   }
 
@@ -255,8 +266,12 @@ export class Joining {
   /** Whether a peer may still be found at the address of a seed. */
   awaitsSeeds(now: number): boolean {
     if (this.hasJoined) return false
-    const isOpen = (address: string): boolean => this.#sources.get(address)?.hasFailed !== true
-    const isAnswered = this.#sources.all().some((source) => source.state !== undefined && !this.#sources.isLost(source))
+    const sources = this.#sources
+    const isOpen = (address: string): boolean =>
+      sources.get(address)?.hasFailed !== true && this.#parts.mesh.named(address)?.state !== 'left'
+    const isAnswered = sources
+      .all()
+      .some((each) => each.state !== undefined && each.state !== 'alias' && !sources.isLost(each))
     return this.isLookingUp || isAnswered || this.#openSeeds(now).some(isOpen)
   }
 

@@ -87,9 +87,15 @@ export class Leaving {
     this.#tried?.addresses.delete(address)
   }
 
-  /** Called when a member has reported how much of the own log it holds. */
-  answered(member: Member): void {
+  /** A connection has ended, and may have taken the dial with it. Only a new one shows whether a peer is there. */
+  closed(address: string, now: number): void {
+    if (this.#unconfirmed === undefined && this.#tried?.addresses.has(address)) this.#parts.requests.dial(address, now)
+  }
+
+  /** Called when a member has reported how much of the own log it holds. It was asked at `address`. */
+  answered(member: Member, address: string): void {
     this.#tried?.addresses.delete(member.name)
+    this.#tried?.addresses.delete(address)
     const question = this.#questions.get(member)
     if (question !== undefined) question.hasAnswered = true
   }

@@ -164,6 +164,11 @@ export class Seeds {
     return [peer, mesh.named(name), mesh.named(seed)].some((member) => member?.isLive === true)
   }
 
+  /** Whether there are seeds, and none of them is alive. */
+  get areDown(): boolean {
+    return this.#addresses.size > 0 && ![...this.#addresses.keys()].some((name) => this.isJoined(name))
+  }
+
   /** A peer has answered at an address. */
   answered(name: string, peer: Member): void {
     Object.assign(this.#addresses.get(name) ?? {}, { peer, isDialling: false, pauseMs: retryMsMax })

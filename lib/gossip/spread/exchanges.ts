@@ -60,7 +60,7 @@ interface Parts {
   readonly joining: Joining
   readonly seeds: Seeds
   /** Called when a member has answered a request. */
-  answered(member: Member, askedAt: number, now: number): void
+  answered(member: Member, address: string, askedAt: number, now: number): void
 }
 
 /**
@@ -80,8 +80,8 @@ interface Parts {
  */
 export class Exchanges {
   readonly #parts: Parts
-  /** Names of unknown peers that contacted this one, which must announce them. At most `exchangesMax`. */
-  readonly #strangers = new Set<string>()
+  /** Incarnations of unknown peers that contacted this one, which must announce them. At most `exchangesMax`. */
+  readonly #strangers = new Map<string, number>()
 
   constructor(parts: Parts) {
     this.#parts = parts
@@ -91,12 +91,18 @@ export class Exchanges {
 
   /** Whether a peer has made contact whose log has not arrived yet. It may count itself as joined already. */
   get awaitsStrangers(): boolean {
-    return [...this.#strangers].some((name) => this.#parts.mesh.named(name)?.isLive !== true)
+    return [...this.#strangers].some(([name, incarnation]) => !this.#isKnown(name, incarnation))
   }
 
   /** Forgets the strangers that another peer has introduced. */
   forgetIntroduced(): void {
-    for (const name of this.#strangers) if (this.#parts.mesh.named(name)?.isLive === true) this.#strangers.delete(name)
+    for (const [name, incarnation] of this.#strangers)
+      if (this.#isKnown(name, incarnation)) this.#strangers.delete(name)
+  }
+
+  #isKnown(name: string, incarnation: number): boolean {
+    const member = this.#parts.mesh.named(name)
+    return member?.isLive === true || (member?.state === 'left' && member.identity.incarnation >= incarnation)
   }
 
   /** The connection to a peer has ended. */
@@ -165,7 +171,7 @@ export class Exchanges {
       const isOlder = known !== undefined && known.identity.incarnation > header.incarnation
       if (!isOlder && !mesh.isForgotten(header.name, header.incarnation, header.beat)) {
         wants.add(id)
-        this.#strangers.add(header.name)
+        this.#strangers.set(header.name, header.incarnation)
         if (dropOldest(this.#strangers, thresholds.exchangesMax)) crossings.exchangesMax++
       }
       // The sender does not know that it had a later incarnation, because its clock went back. Its own old log shows
@@ -320,7 +326,7 @@ export class Exchanges {
     requests.close(token)
     if (via === 'datagram') outbox.answered(from, now)
     seeds.answered(request.partner, from)
-    this.#parts.answered(from, request.at, now)
+    this.#parts.answered(from, request.partner, request.at, now)
     return request.purpose
   }
 }

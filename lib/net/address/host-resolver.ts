@@ -15,7 +15,8 @@ type HostCallback = (error: NodeJS.ErrnoException | null, addresses: readonly Lo
 
 /** Pause after a failed look-up. Doubles with each failure in a row, and is at least as long as the look-up took. */
 const pauseMsMin = 500
-const pauseMsMax = 5_000
+/** Well below the 5 s for which a restarted seed with a host name waits to be dialled. */
+const pauseMsMax = 1_500
 /** A look-up that fails after this time is slow. */
 const slowMs = 1_000
 /** Most host names cached. Beyond it, all are dropped except those with a look-up in progress. */

@@ -8,6 +8,8 @@ const troubledJoinMs = 16_000
 /** A founder waits at most so long for peers that dial it, and so long for seeds that do not answer. */
 const graceMs = 1_500
 const patienceMs = 5_000
+/** With a host name as its seed, a founder waits so much longer for peers that dial it. */
+const lookUpMs = 3_800
 /** Longest stop of the last peer. */
 const lastStopMs = 1_100
 
@@ -84,14 +86,16 @@ export class Joining implements Part {
     const isUnanswered = process.looksUp
       ? process.startedWithoutLookups && lookupsFailUntil === Infinity
       : process.addresses.some(isClosed)
-    if (isUnanswered) return this.#check('patience', ms >= patienceMs, founded)
+    if (isUnanswered || process.looksUp) this.#check('patience', ms >= patienceMs, founded)
+    if (isUnanswered) return
     const hasNoSeed = process.looksUp
       ? others.length === 0 && lookupsFailUntil < startedAt
       : process.addresses.length === 0
     const isUndisturbed = truth.reach.isFaultless(startedAt) && truth.addedSeedAt < startedAt
     if (!hasNoSeed || process.endings > 0) return
     if (!truth.isExact || !isUndisturbed || process.metAt.size > 0) return this.#check.excuse('founding')
-    this.#check('founding', ms <= graceMs + truth.delaySince(startedAt), founded)
+    const limitMs = graceMs + (process.looksUp ? lookUpMs : 0)
+    this.#check('founding', ms <= limitMs + truth.delaySince(startedAt), founded)
   }
 
   #stopped(process: Process): void {

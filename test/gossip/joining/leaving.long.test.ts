@@ -53,6 +53,21 @@ t.test('peers that stop together are all reported as having left', async (t) => 
   }
 })
 
+t.test('peers that all stop together do not wait for each other, also right after their start', async (t) => {
+  for (const ranMs of [1, 5, 200, 3_000]) {
+    let longestMs = 0
+    for (let seed = 1; seed <= 10; seed++) {
+      const sim = new Simulation({ peers: 4, seed, latencyMs: [0.1, 10] })
+      await sim.run(ranMs)
+      for (const peer of sim.peers) peer.map('map').set(peer.name, 1)
+      const beganAt = sim.now()
+      await Promise.all(sim.peers.map((peer) => peer.stop()))
+      longestMs = Math.max(longestMs, sim.now() - beganAt)
+    }
+    t.ok(longestMs < 500, `${longestMs} ms, after a run of ${ranMs} ms`)
+  }
+})
+
 t.test('a peer that stops before it has joined hands its writes to its seeds', async (t) => {
   const { sim } = await formed(3)
   const script = await sim.add().ready()

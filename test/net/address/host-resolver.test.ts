@@ -81,7 +81,7 @@ t.test('a name has one look-up at a time, and a growing pause after each failure
   answer()
   t.equal(answers, 100)
   const begun: number[] = []
-  for (let ms = 0; ms < 20_000; ms += 100) {
+  for (let ms = 0; ms < 9_000; ms += 100) {
     at(ms)
     ask()
     if (asked.length > begun.length + 1) {
@@ -89,7 +89,7 @@ t.test('a name has one look-up at a time, and a growing pause after each failure
       answer()
     }
   }
-  t.strictSame(begun, [600, 1_700, 3_800, 7_900, 13_000, 18_100])
+  t.strictSame(begun, [600, 1_700, 3_300, 4_900, 6_500, 8_100])
 })
 
 t.test('a slow name pauses for the duration of its look-up, and waits for other slow names', async (t) => {
