@@ -67,6 +67,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   readonly traceBytes: Uint8Array | undefined
   trace: ServeTrace | undefined
   readonly arrivedAt: number
+  unreadMs = 0
   dueAt: number
   /** Whether the call is a push without a timeout. Its deadline is set when the handler begins. */
   readonly hasDefaultDeadline: boolean

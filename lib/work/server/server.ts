@@ -80,6 +80,7 @@ export class Server {
       return true
     }
     const call = new IncomingCall(service, session, serial, head, this.#port.clock.now(), this.#incomingParts)
+    call.unreadMs = this.runner.unreadMs
     if (!this.#calls.add(call)) this.#refuse(service, session, serial, Refusal.busy)
     else if (call.pieces === undefined) this.#admit(call, frame, head.inputAt, end)
     return true

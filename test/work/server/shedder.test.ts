@@ -3,6 +3,8 @@ import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { Telepathine } from '../../../lib/index.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
+import { Shedder } from '../../../lib/work/server/shedder.js'
+import { StartQueue } from '../../../lib/work/server/start-queue.js'
 import { long } from '../../fixtures/long.js'
 import { Crew, type Watched } from '../fixtures/crew.js'
 
@@ -116,6 +118,21 @@ for (const [expired, answered] of [
     },
   )
 }
+
+t.test('calls that end just before their deadline are late only if they were read after a blocked turn', async (t) => {
+  const shedsAfter = (turnMs: number): boolean => {
+    let [now, watch] = [0, (): void => undefined]
+    const clock = { now: () => now, after: (_: number, run: () => void) => (watch = run), soon: () => undefined }
+    const starts = new StartQueue({ clock: clock as never, isReal: true }, () => (now += turnMs))
+    starts.add({ gate: undefined })
+    watch()
+    const call = { arrivedAt: 0, unreadMs: starts.unreadMs, beganAt: 900, dueAt: 1_000 }
+    let shedder: Shedder | undefined
+    for (let i = 0; i < 8; i++) shedder = Shedder.after(shedder, call, 'returned', 920)
+    return shedder?.sheds(call, 920) === true
+  }
+  t.strictSame([shedsAfter(50), shedsAfter(150)], [false, true])
+})
 
 t.test('calls that always time out cost the quick calls between them nothing', async (t) => {
   const { crew, load } = await worker(4, true, (ms) => ms)
