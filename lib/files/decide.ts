@@ -66,6 +66,15 @@ export function foreignBase({ time }: FileVersion, yields = false): FileVersion 
   return { time: yields ? time : -1, hash: foreignHash }
 }
 
+/**
+ * Whether a file from another folder loses to a version that was made without it. The file may be a restored backup.
+ * It may have been shared already, because the other peers offer their version only after that.
+ */
+export function isTakenForStale(base: FileVersion | undefined, hash: string, remote: FileVersion): boolean {
+  if (!base || hash === '' || hash === remote.hash) return false
+  return base.hash === foreignHash || (base.replaced === foreignHash && base.hash === hash && !hasSeen(remote, base))
+}
+
 /** Editors that a lineage names. Beyond, the oldest are dropped, which can only show a conflict too many. */
 export const editorsMax = 32
 

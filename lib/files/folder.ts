@@ -1,15 +1,33 @@
-import { randomBytes } from 'node:crypto'
 import { constants, existsSync, lstatSync, mkdirSync, renameSync, unlinkSync, type Stats } from 'node:fs'
-import { chmod, lstat, mkdir, open, readdir, realpath, rmdir, stat, unlink, utimes } from 'node:fs/promises'
+import {
+  chmod,
+  type FileHandle,
+  lstat,
+  mkdir,
+  open,
+  readdir,
+  realpath,
+  rmdir,
+  stat,
+  unlink,
+  utimes,
+} from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { createDurable } from '../common/disk/durable-file.js'
 import { TelepathineError } from '../common/errors.js'
 import { FolderModes } from './folder-modes.js'
-import { nameFault, partialPrefix } from './name.js'
+import { type Home, homeOf, isSameFolder } from './home.js'
+import { nameFault } from './name.js'
+import { partialIn, partialName, removePartial } from './partial.js'
 
-const partialName = new RegExp(`^\\${partialPrefix}[\\w-]{12}$`)
-/** A younger unfinished file may belong to a process that still writes it. */
-const writingMs = 60_000
+/** Most attempts to read a file that changes meanwhile. */
+const attemptsMax = 3
+
+/** Receives each file before a {@link Folder} replaces or removes it. */
+export interface Keeper {
+  /** If it rejects, the file stays. */
+  keep(name: string, path: string): Promise<void>
+}
 
 /** Limits in bytes. */
 export interface FolderLimits {
@@ -66,6 +84,9 @@ export class Folder {
   readonly modes: FolderModes
   readonly #root: string
   readonly #limits: FolderLimits
+  readonly #keeper: Keeper | undefined
+  /** The subfolders that this object has created, by path. The user may have put another one at that path since. */
+  readonly #made = new Map<string, Home | undefined>()
   /** Sizes of the written files. Bounded by `maxTotalSize`. */
   readonly #sizes = new Map<string, number>()
   #totalBytes = 0
@@ -74,7 +95,8 @@ export class Folder {
   /** Whether the system knows the birth of a folder. Some give the time of the last change instead. */
   #hasBirth = false
 
-  private constructor(root: string, opened: Stats, limits: FolderLimits) {
+  private constructor(root: string, opened: Stats, limits: FolderLimits, keeper: Keeper | undefined) {
+    this.#keeper = keeper
     this.#root = root
     this.modes = new FolderModes(root)
     this.#opened = opened
@@ -82,9 +104,9 @@ export class Folder {
   }
 
   /** Opens a folder, and creates it if necessary. */
-  static async open(path: string, limits: FolderLimits): Promise<Folder> {
+  static async open(path: string, limits: FolderLimits, keeper?: Keeper): Promise<Folder> {
     const isNew = (await mkdir(path, { recursive: true })) !== undefined
-    const folder = new Folder(await realpath(path), await stat(path), limits)
+    const folder = new Folder(await realpath(path), await stat(path), limits, keeper)
     if (isNew) folder.modes.made(folder.root)
     return folder
   }
@@ -194,9 +216,9 @@ export class Folder {
     await this.#makeParents(name)
     if (folders?.wanted) this.modes.apply(name, folders.wanted, folders.before)
     const stats = await this.#stat(path)
-    if (stats?.isDirectory() && !(await removeEmpty(path))) throw inTheWay(name, 'a folder')
+    if (stats?.isDirectory() && !(await removeEmptyTree(path))) throw inTheWay(name, 'a folder')
     if (stats && !stats.isFile() && !stats.isDirectory()) throw inTheWay(name, 'a link or a device')
-    const partial = partialBeside(path)
+    const partial = partialIn(dirname(path))
     const old = stats?.isFile() ? stats : undefined
     const kept = old && mode === undefined ? withExecutable(old.mode & 0o777, executable) : undefined
     let written: Stats
@@ -214,6 +236,7 @@ export class Folder {
         await file.close()
       }
       const isRefused = mayReplace && !(await mayReplace(Math.round(written.mtimeMs)))
+      if (!isRefused) await this.#keep(name, expected, data)
       if (isRefused || hasChanged(path, expected)) {
         await unlink(partial)
         return undefined
@@ -226,13 +249,34 @@ export class Folder {
     return permissionsOnDisk(written.mode)
   }
 
-  /** Removes a regular file and the folders that become empty. Resolves to false if there was no such file. */
+  /** Passes a file to the keeper, unless it stays or has the contents `next`. No other wait may follow this one. */
+  async #keep(name: string, expected: Expected | undefined, next?: Uint8Array): Promise<void> {
+    const path = this.#path(name)
+    let kept: Stats | undefined
+    for (let attempt = 0; this.#keeper && attempt < attemptsMax; attempt++) {
+      const now = lstatSync(path, { throwIfNoEntry: false })
+      if (!now?.isFile() || hasChanged(path, expected)) return
+      if (now.ino === kept?.ino && now.ctimeMs === kept.ctimeMs && now.size === kept.size) return
+      const old = now.size === next?.length ? await readWhole(path, name, now.size).catch(() => undefined) : undefined
+      if (!next || !old?.data.equals(next)) await this.#keeper.keep(name, path)
+      kept = now
+    }
+  }
+
+  /**
+   * Removes a regular file, and the empty folders above it that this object has created. Resolves to false if there was
+   * no such file.
+   */
   async remove(name: string, expected?: Expected): Promise<boolean> {
     const path = this.#path(name)
     this.#setSize(name, 0)
     if (!(await this.#parentsAreFolders(name)) || !(await this.#stat(path))?.isFile()) return false
+    await this.#keep(name, expected)
     if (!removeUnchanged(path, expected)) return false
-    for (let parent = dirname(path); parent !== this.#root && (await removeEmpty(parent));) parent = dirname(parent)
+    for (let parent = dirname(path); this.#made.has(parent); parent = dirname(parent)) {
+      if (!isSameFolder(this.#made.get(parent), homeOf(parent, '')) || !(await removeEmpty(parent))) break
+      this.#made.delete(parent)
+    }
     return true
   }
 
@@ -270,7 +314,7 @@ export class Folder {
       const stats = await this.#stat(path)
       if (stats?.isDirectory()) continue
       if (stats) throw inTheWay(name, stats.isFile() ? `the file "${parent}"` : `"${parent}", a link or a device,`)
-      mkdirSync(path, { recursive: true })
+      if (mkdirSync(path, { recursive: true }) !== undefined) this.#made.set(path, homeOf(path, ''))
       this.modes.made(path)
     }
     await this.#mustBeInside(join(this.#root, ...parts))
@@ -293,16 +337,21 @@ export class Folder {
   }
 }
 
-/** Reads a regular file as {@link Folder.read} does. Errors contain `name` instead of the path. */
-export async function readWhole(path: string, name: string, maxFileSize: number): Promise<FileOnDisk | undefined> {
+/** Opens a file for reading. Resolves to undefined for a missing file or a link. */
+export function openFile(path: string): Promise<FileHandle | undefined> {
   const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
-  const file = await open(path, flags).catch((error: NodeJS.ErrnoException) => {
+  return open(path, flags).catch((error: NodeJS.ErrnoException) => {
     if (noFile.has(error.code)) return undefined
     throw error
   })
+}
+
+/** Reads a regular file as {@link Folder.read} does. Errors contain `name` instead of the path. */
+export async function readWhole(path: string, name: string, maxFileSize: number): Promise<FileOnDisk | undefined> {
+  const file = await openFile(path)
   if (!file) return undefined
   try {
-    for (let attempt = 0; attempt < 3; attempt++) {
+    for (let attempt = 0; attempt < attemptsMax; attempt++) {
       const before = await file.stat()
       if (!before.isFile()) return undefined
       if (before.size > maxFileSize) throw tooLarge(name, before.size, maxFileSize)
@@ -336,17 +385,12 @@ function hasChanged(path: string, expected: Expected | undefined): boolean {
  */
 function removeUnchanged(path: string, expected: Expected | undefined): boolean {
   if (hasChanged(path, expected)) return false
-  const aside = partialBeside(path)
+  const aside = partialIn(dirname(path))
   renameSync(path, aside)
   const isChanged = hasChanged(aside, expected && { time: expected.time })
   if (isChanged && !existsSync(path)) renameSync(aside, path)
   else unlinkSync(aside)
   return !isChanged
-}
-
-/** A new path in the folder of a file, which watches ignore. */
-function partialBeside(path: string): string {
-  return join(dirname(path), partialPrefix + randomBytes(9).toString('base64url'))
 }
 
 /** Error codes of `open` for a missing file, a file among the parents, a link, a folder and a socket. */
@@ -397,15 +441,21 @@ function isExecutable(mode: number): boolean {
   return (mode & 0o100) !== 0
 }
 
-/** Removes an unfinished file, now or once no process can still be writing it. Never rejects. */
-async function removePartial(path: string): Promise<void> {
-  const stats = await lstat(path).catch(() => undefined)
-  if (!stats) return
-  if (Date.now() - stats.ctimeMs > writingMs) await unlink(path).catch(() => undefined)
-  else setTimeout(() => void removePartial(path), writingMs).unref()
+/** Removes a folder that holds nothing but empty folders. Otherwise all of them stay. */
+async function removeEmptyTree(path: string): Promise<boolean> {
+  const folders = [path]
+  for (const folder of folders) {
+    for (const entry of await readdir(folder, { withFileTypes: true }).catch(() => [])) {
+      if (!entry.isDirectory()) return false
+      folders.push(join(folder, entry.name))
+    }
+  }
+  for (const folder of folders.toReversed()) if (!(await removeEmpty(folder))) return false
+  return true
 }
 
-async function removeEmpty(path: string): Promise<boolean> {
+/** Removes a folder if it is empty, and resolves to whether it has. */
+export async function removeEmpty(path: string): Promise<boolean> {
   return rmdir(path).then(
     () => true,
     () => false,

@@ -67,6 +67,7 @@ export class FileInput extends FileShare {
   }
 
   protected async open(): Promise<void> {
+    if (this.#folderAt('')) this.claim({ path: this.#path, kind: 'input' })
     const found = new Set([...this.#listing.entries.keys()].filter((name) => !name.endsWith('/')))
     const watch = await Watch.open(
       this.#path,

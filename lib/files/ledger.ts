@@ -90,6 +90,11 @@ export class Ledger<Entry extends object> {
     return this.#file === '' ? inFolder() : keepIn(`${this.#file}.conflicts`).catch(inFolder)
   }
 
+  /** Path of the ledger; `''` if there is no place for it. */
+  get path(): string {
+    return this.#file
+  }
+
   /** All entries by name. */
   get entries(): ReadonlyMap<string, Entry> {
     return this.#entries

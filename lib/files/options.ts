@@ -1,7 +1,7 @@
 import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { refuse } from '../common/arguments.js'
-import { checkFlag, checkInteger, checkText, OptionReader, type Filled } from '../common/options.js'
+import { checkFlag, checkInteger, checkNumber, checkText, OptionReader, type Filled } from '../common/options.js'
 import { keyBytesMax } from '../gossip/config.js'
 
 /** Options of {@link FileInput}. */
@@ -20,6 +20,23 @@ export interface FileInputOptions {
   readonly source?: string | undefined
 }
 
+/** Bounds of the trash, which keeps the contents that {@link FileOutput} and {@link FileSync} replace or remove. */
+export interface TrashOptions {
+  /** Milliseconds that a copy stays; 1,000 to `Infinity`. Default 30 days. */
+  readonly maxAgeMS?: number | undefined
+  /**
+   * Largest sum of all copies in bytes; 4,096 to `Infinity`. Each counts in whole blocks of 4 KiB. Older versions are
+   * removed before any file's last copy. Default 256 MiB.
+   */
+  readonly maxSize?: number | undefined
+}
+
+/** {@link TrashOptions} with their defaults. */
+export type TrashLimits = Filled<TrashOptions>
+
+/** The space that a small file takes on most disks. */
+export const blockBytes = 4_096
+
 /** Options of {@link FileOutput}. */
 export interface FileOutputOptions {
   /** Prefix of the keys of files. Default `file:`. */
@@ -34,10 +51,12 @@ export interface FileOutputOptions {
    */
   readonly peerSubdirectory?: boolean | undefined
   /**
-   * Folder for the list of written files, by which a restarted receiver removes deleted ones. Default `telepathine` in
-   * `$XDG_STATE_HOME`, `%LOCALAPPDATA%` or `~/.local/state`.
+   * Folder for the trash, and for the list of written files, by which a restarted receiver removes deleted ones.
+   * Default `telepathine` in `$XDG_STATE_HOME`, `%LOCALAPPDATA%` or `~/.local/state`.
    */
   readonly stateDirectory?: string | undefined
+  /** Bounds of the trash for replaced and removed files; false turns it off. Default true: 30 days and 256 MiB. */
+  readonly trash?: boolean | TrashOptions | undefined
 }
 
 /** Options of {@link FileSync}. */
@@ -46,12 +65,15 @@ export interface FileSyncOptions extends FileInputOptions {
   readonly maxTotalSize?: number | undefined
   /** Milliseconds that a deletion is remembered. A peer that was away for longer restores the file. Default one day. */
   readonly rememberDeletedMS?: number | undefined
-  /** Folder that stores deletions across restarts. The default is that of {@link FileOutputOptions.stateDirectory}. */
+  /** Folder for the trash and the ledger. The default is that of {@link FileOutputOptions.stateDirectory}. */
   readonly stateDirectory?: string | undefined
+  /** Bounds of the trash for replaced and removed files; false turns it off. Default true: 30 days and 256 MiB. */
+  readonly trash?: boolean | TrashOptions | undefined
 }
 
 /** All options of `lib/files` with their defaults. */
-export type FileConfig = Filled<Omit<FileSyncOptions & FileOutputOptions, 'source' | 'stateDirectory'>> & {
+export type FileConfig = Filled<Omit<FileSyncOptions & FileOutputOptions, 'source' | 'stateDirectory' | 'trash'>> & {
+  readonly trash: TrashLimits | undefined
   readonly source: string | undefined
   readonly stateDirectory: string | undefined
 }
@@ -74,7 +96,8 @@ export function fileConfig(
     peerSubdirectory = false,
     source,
     stateDirectory,
-  } = new OptionReader<Partial<FileConfig>>(allowed).read({ ...options })
+    trash = true,
+  } = new OptionReader<FileSyncOptions & FileOutputOptions>(allowed).read({ ...options })
   const amount = (name: string, value: number) => checkInteger(`option ${name}`, value, 0, Number.MAX_SAFE_INTEGER)
   return {
     keyPrefix: checkText('option keyPrefix', keyPrefix, keyBytesMax),
@@ -86,6 +109,19 @@ export function fileConfig(
     source: source === undefined ? undefined : checkText('option source', source),
     stateDirectory:
       stateDirectory === undefined ? undefined : resolve(checkText('option stateDirectory', stateDirectory)),
+    trash: trash === false ? undefined : trashLimits(trash === true ? {} : trash),
+  }
+}
+
+function trashLimits(options: unknown): TrashLimits {
+  if (typeof options !== 'object' || options === null || Array.isArray(options)) {
+    throw refuse('option trash', options, 'true, false or { maxAgeMS, maxSize }')
+  }
+  const reader = new OptionReader<TrashOptions>(['maxAgeMS', 'maxSize'], { path: 'trash' })
+  const { maxAgeMS = 30 * 24 * 3_600_000, maxSize = 256 << 20 } = reader.read(options)
+  return {
+    maxAgeMS: checkNumber('option trash.maxAgeMS', maxAgeMS, 1_000, Infinity),
+    maxSize: checkNumber('option trash.maxSize', maxSize, blockBytes, Infinity),
   }
 }
 

@@ -9,6 +9,7 @@ import { toOrigin } from './listing.js'
 import { absolutePath, fileConfig, type FileConfig, type FileOutputOptions } from './options.js'
 import { hashOf, newest, originOf, versionOf, type FileRecord, type FileVersion, type SharedFile } from './record.js'
 import { FileShare } from './share.js'
+import { Trash } from './trash.js'
 
 /** Time that a peer without a listing gets after its start to share its files again. */
 const graceMs = 30_000
@@ -40,7 +41,8 @@ interface Offer extends Sharer {
  * keeps both. The file of a live peer wins over that of an ended one.
  *
  * Only unchanged files that a `FileOutput` has written are removed, also after a restart. Copies stay when their sharer
- * ends or restarts. The peer's own files are not written.
+ * ends or restarts. The peer's own files are not written. Replaced and removed contents stay in the
+ * {@link FileOutputOptions.trash | trash}.
  *
  * ```ts
  * const output = new FileOutput(peer, 'from-others')
@@ -81,6 +83,7 @@ export class FileOutput extends FileShare {
       'maxTotalSize',
       'peerSubdirectory',
       'stateDirectory',
+      'trash',
     ])
     super(peer, config.keyPrefix)
     this.#path = absolutePath(path)
@@ -95,10 +98,13 @@ export class FileOutput extends FileShare {
   }
 
   protected async open(): Promise<void> {
-    const { keyPrefix, peerSubdirectory, stateDirectory } = this.#config
-    this.#folder = await Folder.open(this.#path, this.#config)
+    const { keyPrefix, peerSubdirectory, stateDirectory, trash } = this.#config
+    this.claim({ path: this.#path, kind: 'output' })
     const purpose = `output ${peerSubdirectory} ${keyPrefix}`
     this.#copies = await Ledger.open<Copy>(this.#path, purpose, stateDirectory, isCopy)
+    this.trash =
+      trash && new Trash({ folder: this.#path, ledger: this.#copies.path, reporter: this.#port.reporter }, trash)
+    this.#folder = await Folder.open(this.#path, this.#config, this.trash)
     for (const [target, { name, peer }] of this.#copies.entries) this.#targets.set(target, { name, peer })
     await this.#folder.removePartials(this.#copies.entries.keys())
     this.listenForFiles((name, peer) => this.#changed(name, peer))
@@ -211,7 +217,9 @@ export class FileOutput extends FileShare {
     const folder = (await opened.compare(this.#path)) === 'replaced' ? await this.#reopen() : opened
     const file = await folder.read(target, 2 ** 30)
     const isOurs = file && copy.prints.some(([hash, time]) => time === file.time && hash === hashOf(file.data))
-    if (isOurs || !file) await folder.remove(target)
+    const isRemoved = (isOurs || !file) && (await folder.remove(target, { time: file?.time }))
+    // the file has changed while the trash copied it
+    if (isOurs && !isRemoved) return this.queue.add(target)
     this.#deleted.delete(target)
     this.#written.delete(target)
     await copies.set(target, undefined)
@@ -225,7 +233,7 @@ export class FileOutput extends FileShare {
 
   /** Continues in a new folder at the path, and writes all files again. */
   async #reopen(): Promise<Folder> {
-    this.#folder = await Folder.open(this.#path, this.#config)
+    this.#folder = await Folder.open(this.#path, this.#config, this.trash)
     this.#written.clear()
     this.#scheduleCopies()
     return this.#folder

@@ -3,6 +3,8 @@ import { outsideRequest } from '../common/async/context.js'
 import { systemClock } from '../common/time/clock.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../common/errors.js'
+import { claimPrefix, type FolderUse } from './prefixes.js'
+import type { Trash } from './trash.js'
 import { NameQueue } from './queue.js'
 import { newest, toRecord, type FileRecord } from './record.js'
 import type { Telepathine } from '../telepathine.js'
@@ -33,8 +35,8 @@ export interface FileEvents {
   /**
    * A file was left out: `ERR_TOO_LARGE`, `ERR_KEY` for an invalid name, `ERR_DENIED` if something is in the way,
    * `ERR_BUSY` if it keeps changing, `ERR_STOPPED` if a change was lost to a stop, or a code of the system.
-   * After a conflict, `ERR_DENIED` has the `path` of the losing contents. Other files are not affected.
-   * Without a listener the error becomes a process warning.
+   * After a conflict or an undone restore, `ERR_DENIED` has the `path` of the losing contents.
+   * Other files are not affected. Without a listener the error becomes a process warning.
    */
   error: [error: Error]
 }
@@ -50,6 +52,8 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     (name) => this.#attempt(name),
     (name) => this.mayOverlap(name),
   )
+  /** @internal The trash of a receiver, once it is open. */
+  protected trash: Trash | undefined
   /** Files that could not be updated because the peer was stopped. They are updated when it starts again. */
   readonly #missed = new Set<string>()
   /** The error code of each file whose last update failed. */
@@ -135,6 +139,11 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     this.atClose(portOf(this.peer).stops.add({ handOver: () => this.close() }))
     this.#opening = outsideRequest(() => this.#open())
     this.#opening.catch((error: unknown) => this.report(error))
+  }
+
+  /** @internal Warns if another folder of the peer has the same keys. Call it before any file is handled. */
+  protected claim(use: FolderUse): void {
+    this.atClose(claimPrefix(portOf(this.peer), use, this.keyPrefix))
   }
 
   /** Listens to the peer until closed. */
@@ -293,6 +302,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     await this.watch?.close()
     await this.queue.close()
     this.#cancelRetry?.()
+    await this.trash?.close()
     this.finish()
     const [first, ...others] = [...this.#missed].filter((name) => !name.startsWith(taskPrefix))
     if (first === undefined) return

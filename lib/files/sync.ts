@@ -3,7 +3,16 @@ import type { Telepathine } from '../telepathine.js'
 import { TelepathineError } from '../common/errors.js'
 import { portOf } from '../peer/port.js'
 import { type Base, Bases } from './bases.js'
-import { type Action, decide, foreignBase, foreignHash, hasSeen, lineageOf, type OnDisk } from './decide.js'
+import {
+  type Action,
+  decide,
+  foreignBase,
+  foreignHash,
+  hasSeen,
+  isTakenForStale,
+  lineageOf,
+  type OnDisk,
+} from './decide.js'
 import { type Expected, type FileOnDisk, Folder, type Permissions, usualMode } from './folder.js'
 import { type Home, homeOf, isForeign, isSameFolder } from './home.js'
 import { nameFault } from './name.js'
@@ -20,6 +29,7 @@ import {
 } from './record.js'
 import { FileShare, isStopped, taskPrefix } from './share.js'
 import { Sharers } from './sharers.js'
+import { Trash } from './trash.js'
 import { Watch } from './watch.js'
 
 /** All that is known about a file at one moment. */
@@ -46,7 +56,7 @@ interface Sighting {
  * two peers change a file without seeing each other's change, the later one wins. The losing contents are kept beside
  * the ledger, and an `error` event with the code `ERR_DENIED` names their path.
  *
- * Folders are created and removed with their files; empty ones are not kept.
+ * All replaced and removed contents stay in the {@link FileSyncOptions.trash | trash}. Empty folders are not synced.
  *
  * A missing file counts as deleted only if this object sees it vanish. After a restart, or in a replaced folder, it is
  * restored and reported by an `error` event, because the folder may be a new, empty volume.
@@ -88,6 +98,7 @@ export class FileSync extends FileShare {
       'settleMS',
       'rememberDeletedMS',
       'stateDirectory',
+      'trash',
       'source',
     ])
     super(peer, config.keyPrefix)
@@ -104,9 +115,13 @@ export class FileSync extends FileShare {
   }
 
   protected async open(): Promise<void> {
-    const { keyPrefix, stateDirectory, settleMS } = this.#config
-    this.#folder = await Folder.open(this.#path, this.#config)
+    const { keyPrefix, stateDirectory, settleMS, trash } = this.#config
+    this.claim({ path: this.#path, kind: 'sync' })
     const bases = (this.#bases = await Bases.open(this.#path, keyPrefix, stateDirectory))
+    const { ledger } = bases
+    const owner = { folder: this.#path, ledger: ledger.path, reporter: portOf(this.peer).reporter }
+    this.trash = trash && new Trash({ ...owner, keepElsewhere: (name, data) => ledger.keep(name, data) }, trash)
+    this.#folder = await Folder.open(this.#path, this.#config, this.trash)
     const found = new Set<string>()
     this.#watch = await Watch.open(this.#path, settleMS, {
       settled: (name, deletedAt) => (this.#watch ? this.#settled(name, deletedAt) : found.add(name)),
@@ -181,7 +196,7 @@ export class FileSync extends FileShare {
   protected async update(name: string): Promise<void> {
     if (this.#isReplaced) {
       this.#isReplaced = false
-      this.#folder = await Folder.open(this.#path, this.#config)
+      this.#folder = await Folder.open(this.#path, this.#config, this.trash)
     }
     const [folder, bases] = [this.#folder, this.#bases]
     if (!folder || !bases) return
@@ -282,7 +297,8 @@ export class FileSync extends FileShare {
   async #take(sighting: Sighting, isConflict: boolean): Promise<boolean> {
     const { name, folder, bases, base, file, expected, disk, record, remote } = sighting
     if (!record || !remote) return true
-    const keptAt = isConflict && file ? await bases.ledger.keep(name, file.data) : undefined
+    const isStale = isTakenForStale(base, disk?.hash ?? '', remote)
+    const keptAt = (isConflict || isStale) && file ? await bases.ledger.keep(name, file.data) : undefined
     // a record of an earlier release continues the lineage of this peer
     const version = { ...ancestryOf({ seen: base?.seen }), ...remote }
     const isNew = remote.hash !== disk?.hash
@@ -317,7 +333,7 @@ export class FileSync extends FileShare {
       if (!disk && base?.hash && !this.#wasEmptied) this.#reportRestored(name)
     }
     await bases.set(name, { ...taken, home: homeAfterChange(sighting), yields: !isNew && (!base || base.yields) })
-    if (keptAt !== undefined) this.#reportConflict(name, keptAt)
+    if (keptAt !== undefined) this.#reportConflict(name, keptAt, isStale)
     if ('data' in record && isNew) this.emit('written', name, record.data.length)
     else if ('deleted' in record && file) this.emit('removed', name)
     return true
@@ -352,8 +368,10 @@ export class FileSync extends FileShare {
     else this.emit('shared', name, record.data.length)
   }
 
-  #reportConflict(name: string, keptAt: string): void {
-    const cause = 'a synced file was changed on two peers'
+  #reportConflict(name: string, keptAt: string, isStale = false): void {
+    const cause = isStale
+      ? 'a file of a restored folder or a returning volume was taken for outdated'
+      : 'a synced file was changed on two peers'
     const detail = `the losing contents of ${JSON.stringify(name)} are kept in ${keptAt}`
     const isHeard = this.listenerCount('error') > 0
     portOf(this.peer).reporter.report({
@@ -396,10 +414,7 @@ async function baseFor(
   }
   // a deletion may have removed the file's own folder, and then names one above it
   const now = base.home?.depth === home.depth ? home : homeOf(folder.root, name, base.home?.depth)
-  if (isForeign(now, base.home)) return foreignBase(base, base.yields)
-  // A new folder wins, but it may be a restored backup that has never held a later edit. Other peers keep that edit.
-  const mayLackEdit = base.home !== undefined && !base.yields && !isSameFolder(now, base.home)
-  return mayLackEdit ? foreignBase(base, true) : base
+  return isForeign(now, base.home) ? foreignBase(base, base.yields) : base
 }
 
 /** A write or a removal can create or remove folders. A volume that was mounted since has not received the change. */

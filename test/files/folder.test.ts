@@ -8,7 +8,7 @@ import { stub, useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { Folder } from '../../lib/files/folder.js'
 import { until } from '../fixtures/until.js'
-import { emptyFolder, filesOf } from './fixtures/disk.js'
+import { emptyFolder, filesOf, swap } from './fixtures/disk.js'
 
 const limits = { maxFileSize: 1_000, maxTotalSize: 10_000 }
 const bytes = (text: string): Buffer => Buffer.from(text, 'latin1')
@@ -185,6 +185,7 @@ t.test('reports that the folder itself is missing', async (t) => {
 t.test('overlapping writes keep the total limit, and a failed write does not count', async (t) => {
   const { folder, root } = await fixture(t)
   await mkdir(join(root, 'taken/full'), { recursive: true })
+  await symlink('.', join(root, 'taken/full/link'))
   await t.rejects(folder.write('taken', Buffer.alloc(1_000), 1), { code: 'ERR_DENIED' })
   await Promise.allSettled(Array.from({ length: 15 }, (_, i) => folder.write(`f${i}`, Buffer.alloc(1_000), 1)))
   t.equal(Object.keys(await filesOf(root)).length, 10)
@@ -218,4 +219,32 @@ t.test('keeps an edit that comes between the last check of a file and its remova
   })
   t.equal(await folder.remove('a', { time: 1_000 }), false)
   t.strictSame(await filesOf(root), { a: 'edit' })
+})
+
+t.test('folders of the user stay after a removal, and give way to a file if they hold none', async (t) => {
+  const { folder, root } = await fixture(t)
+  await mkdir(join(root, 'user/inner'), { recursive: true })
+  for (const name of ['user/inner/made/x', 'swapped/x']) await folder.write(name, bytes('x'), 1)
+  const other = await emptyFolder(t)
+  await writeFile(join(other, 'x'), 'x')
+  swap(join(root, 'swapped'), other)
+  for (const name of ['user/inner/made/x', 'swapped/x']) await folder.remove(name)
+  t.strictSame((await readdir(root, { recursive: true })).sort(), ['swapped', 'user', 'user/inner'])
+  await folder.write('user', bytes('file'), 1)
+  t.strictSame(await filesOf(root), { user: 'file' })
+})
+
+t.test('a file that changes while it is kept is kept again, and one that cannot be kept stays', async (t) => {
+  const [root, kept] = [await emptyFolder(t), [] as string[]]
+  const folder = await Folder.open(root, limits, {
+    async keep(_, path) {
+      if (kept.length === 2) throw new Error('no room')
+      if (kept.push(await readFile(path, 'utf8')) === 1) await writeFile(path, 'edited')
+    },
+  })
+  for (const text of ['old', 'new']) await folder.write('x', bytes(text), 1)
+  t.strictSame(kept, ['old', 'edited'])
+  await t.rejects(folder.remove('x'), /no room/)
+  await t.rejects(folder.write('x', bytes('newer'), 1), /no room/)
+  t.strictSame(await filesOf(root), { x: 'new' })
 })

@@ -16,9 +16,10 @@ import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { FileSync, type FileSyncOptions } from '../../lib/files/index.js'
-import { besideReleases, releasedPackage } from '../fixtures/release.js'
+import type { PeerPort } from '../../lib/peer/port.js'
+import { besideReleases, releasedPackage, releases } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
-import { emptyFolder, filesOf, swap } from './fixtures/disk.js'
+import { emptyFolder, filesOf, swap, trashed } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
 
 interface Side {
@@ -61,6 +62,16 @@ async function begin(
   t.teardown(() => sync.close())
   await sync.ready()
   return { name, peer, folder, sync, shared, errors }
+}
+
+/** Release 1.2.0 is the last whose ledger and records name no ancestors. */
+const earlierReleases = releases.filter((each) => each.version === '1.2.0' || besideReleases.includes(each))
+
+/** Adds the peer `b`. Since 1.3.0, a release accepts only peers for which it has a port. */
+async function addPeerOf(peers: Peers, version: string, commit: string): Promise<void> {
+  if (/^1\.[012]\./.test(version)) return
+  const file = join(await releasedPackage(commit), 'dist/lib/peer/port.js')
+  peers.add('b').portIn(((await import(file)) as { PeerPort: typeof PeerPort }).PeerPort)
 }
 
 async function allHave(sides: readonly Side[], files: Record<string, string>): Promise<void> {
@@ -276,11 +287,12 @@ t.test('syncs the execute permission on its own', { skip: process.platform === '
   t.strictSame(await shareCounts(sides), [2, 2, 1], 'without an echo')
 })
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of earlierReleases) {
   t.test(`syncs with release ${version}, and keeps the execute permission`, { timeout: 60_000 }, async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const before = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()
+    await addPeerOf(peers, version, commit)
     const sides = [
       await side(t, peers, 'a'),
       await side(t, peers, 'b', undefined, {}, before.FileSync),
@@ -481,12 +493,13 @@ t.test('the loser of a conflict is kept and reported', async (t) => {
   await allHave([a, b], { x: 'winner' })
 })
 
-for (const { version, commit } of besideReleases) {
+for (const { version, commit } of earlierReleases) {
   t.test(`a folder goes from release ${version} and back without a conflict`, { timeout: 60_000 }, async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()
     const a = await side(t, peers, 'a')
+    await addPeerOf(peers, version, commit)
     let b = await side(t, peers, 'b', undefined, {}, Earlier)
     for (const [text, Kind] of [
       ['1', Earlier],
@@ -500,12 +513,12 @@ for (const { version, commit } of besideReleases) {
       b = await begin(t, peers, 'b', b.folder, {}, Kind)
       await allHave([a, b], { x: text })
       // 1.1.0 has no ledger, so its copy may be an edit
-      if (version === '1.2.0') t.strictSame(b.errors, [])
+      if (!/^1\.[01]\./.test(version)) t.strictSame(b.errors, [])
     }
   })
 }
 
-for (const { commit } of besideReleases.filter(({ version }) => version === '1.2.0')) {
+for (const { commit } of releases.filter(({ version }) => version === '1.2.0')) {
   t.test('an edit during the upgrade from 1.2.0 is no conflict', { timeout: 60_000 }, async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
@@ -715,8 +728,9 @@ t.test('a release with old times wins without a conflict, and its rollback wins 
 })
 
 t.test("a restored backup wins, and another peer's later edit is kept", async (t) => {
+  const stateDirectory = await emptyFolder(t)
   const peers = new Peers()
-  const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
+  const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b', undefined, { stateDirectory })]
   writeFileSync(join(a.folder, 'x'), 'archived')
   await allHave([b], { x: 'archived' })
   writeFileSync(join(b.folder, 'x'), 'edited')
@@ -727,7 +741,31 @@ t.test("a restored backup wins, and another peer's later edit is kept", async (t
   const restored = await emptyFolder(t)
   writeFileSync(join(restored, 'x'), 'archived')
   swap(a.folder, restored)
-  await until(() => b.errors.includes('ERR_DENIED'))
   await allHave([b, a], { x: 'archived' })
-  t.strictSame(b.errors, ['ERR_DENIED'])
+  t.strictSame(await trashed(stateDirectory), ['x=edited'])
 })
+
+for (const editor of ['a', 'b'] as const) {
+  t.test(
+    `a backup that is taken for a stale volume is reported with its copy, after an edit on ${editor}`,
+    async (t) => {
+      const [peers, backup] = [new Peers(), await emptyFolder(t)]
+      const unpack = (folder: string) => {
+        writeFileSync(join(folder, 'x'), 'good')
+        utimesSync(join(folder, 'x'), 1_000, 1_000)
+      }
+      unpack(backup)
+      const [a, b] = [await side(t, peers, 'a', unpack), await side(t, peers, 'b')]
+      await allHave([b], { x: 'good' })
+      writeFileSync(join({ a, b }[editor].folder, 'x'), 'bad')
+      await allHave([a, b], { x: 'bad' })
+      const reported = new Promise<NodeJS.ErrnoException>((resolve) =>
+        a.sync.on('error', (error: NodeJS.ErrnoException) => error.code === 'ERR_DENIED' && resolve(error)),
+      )
+      swap(a.folder, backup)
+      const error = await reported
+      t.match(error, { code: 'ERR_DENIED', message: /taken for outdated/ })
+      t.equal(readFileSync(error.path ?? '', 'utf8'), 'good')
+    },
+  )
+}

@@ -1,0 +1,306 @@
+import { randomBytes } from 'node:crypto'
+import { chmodSync, existsSync, lstatSync, mkdirSync, readdirSync, realpathSync, renameSync } from 'node:fs'
+import { type FileHandle, opendir, statfs, unlink } from 'node:fs/promises'
+import { basename, dirname, join, sep } from 'node:path'
+import { every } from '../common/async/timers.js'
+import { createDurable } from '../common/disk/durable-file.js'
+import { systemClock } from '../common/time/clock.js'
+import type { Reporter } from '../common/warnings.js'
+import { ifMissing, type Keeper, openFile, readWhole, removeEmpty } from './folder.js'
+import { digest } from './listing.js'
+import { ledgerPrefix } from './name.js'
+import { blockBytes, type TrashLimits } from './options.js'
+import { partialIn, partialName, removePartial } from './partial.js'
+
+/** Longest time between two readings of the trash, which find expired copies and the changes of its owner. */
+const sweepMs = 3_600_000
+const chunkBytes = 1 << 20
+/** A longer file name leaves no room for the time. */
+const nameBytesMax = 230
+const copyName = /^(.+)~(\d{4}-\d\d-\d\dT\d\d)-(\d\d)-(\d\d\.\d{3}Z)$/s
+
+/** What a {@link Trash} serves. */
+export interface TrashOwner {
+  /** Path of the shared folder. */
+  readonly folder: string
+  /** Path of its ledger; `''` if there is no place for one. */
+  readonly ledger: string
+  readonly reporter: Pick<Reporter, 'report'>
+  /** Stores contents if the trash cannot be written, and resolves to their path. Without it they are not kept. */
+  readonly keepElsewhere?: (name: string, data: Uint8Array) => Promise<string>
+}
+
+interface TrashedFile {
+  /** Its path without the time, which all versions of a file share. */
+  readonly stem: string
+  /** Time of the replacement or removal, unix ms. */
+  readonly time: number
+  /** Size in whole blocks, so that the bound also limits the number of small files. */
+  readonly bytes: number
+}
+
+/**
+ * Keeps the contents that the library replaces or removes, as `<name>~<time>` in a private folder beside the ledger.
+ * The names are the whole format, so the owner may remove any part of it.
+ *
+ * Files are copied. A moved file could still change through a hard link or an open descriptor.
+ */
+export class Trash implements Keeper {
+  readonly #owner: TrashOwner
+  readonly #limits: TrashLimits
+  /** Name of the trash without its random part. That part is stored nowhere, as a web server may publish the ledger. */
+  readonly #prefix: string
+  readonly #cancelSweeps: () => void
+  #root: string | undefined
+  /** The last copy of each file by its stem, and all other copies. Both are in the order in which they give way. */
+  readonly #last = new Map<string, TrashedFile>()
+  readonly #older = new Set<TrashedFile>()
+  #bytes = 0
+  #steps: Promise<void> = Promise.resolve()
+
+  /** Applies the limits until {@link close}. The folder is created with its first copy. */
+  constructor(owner: TrashOwner, limits: TrashLimits) {
+    this.#owner = owner
+    this.#limits = limits
+    const { folder, ledger } = owner
+    this.#prefix = `${ledgerPrefix}trash-${beginningOf(basename(folder), 60)}-${digest(basename(ledger), 8)}-`
+    this.#cancelSweeps = every(systemClock, Math.min(sweepMs, limits.maxAgeMS), () => this.#sweep())
+    this.#sweep()
+    if (ledger === '' || !join(realPathOf(dirname(ledger)), sep).startsWith(join(realPathOf(folder), sep))) return
+    owner.reporter.report({
+      code: 'ERR_OPTION',
+      subject: `trash inside ${folder}`,
+      cause: `the trash lies inside the shared folder ${folder}, so a program that publishes it can reveal deleted files`,
+      remedy: 'set the option stateDirectory to a folder outside it, or the option trash to false',
+    })
+  }
+
+  /** Keeps a copy of a file, or warns. Rejects only if `keepElsewhere` fails too. */
+  async keep(name: string, path: string): Promise<void> {
+    try {
+      const file = await openFile(path)
+      if (file) await this.#copy(name, file).finally(() => file.close())
+    } catch (error) {
+      const { folder, keepElsewhere, reporter } = this.#owner
+      const file = keepElsewhere && (await readWhole(path, name, Infinity))
+      const keptAt = file && (await keepElsewhere(name, file.data))
+      const effect = keptAt ? `are kept in ${dirname(keptAt)}, without a bound` : 'are not kept'
+      reporter.report({
+        code: 'ERR_DENIED',
+        subject: `trash ${(error as NodeJS.ErrnoException).code} ${folder}`,
+        cause: `a file of ${folder} cannot be copied to the trash`,
+        detail: `old contents such as those of ${JSON.stringify(name)} ${effect} (${String(error)})`,
+        remedy: 'set the option stateDirectory to a writable folder with free space, or the option trash to false',
+      })
+    }
+  }
+
+  /** Resolves when the trash no longer changes. */
+  async close(): Promise<void> {
+    this.#cancelSweeps()
+    await this.#steps
+  }
+
+  async #copy(name: string, file: FileHandle): Promise<void> {
+    const { size, mode, mtime } = await file.stat()
+    const bytes = inBlocks(size)
+    if (bytes > this.#limits.maxSize) return this.#warnOfSize(name, bytes)
+    const root = this.#ensureRoot()
+    const partial = partialIn(root)
+    try {
+      // the folder keeps other users out, so a copy can have the mode that the file needs when it is restored
+      const copy = await createDurable(partial, 'wx', (mode & 0o777) | 0o600)
+      try {
+        const chunk = Buffer.allocUnsafe(Math.min(size, chunkBytes))
+        for (let at = 0; at < size;) {
+          const { bytesRead } = await file.read(chunk, 0, Math.min(chunk.length, size - at), at)
+          if (bytesRead === 0) break
+          await copy.writeFile(chunk.subarray(0, bytesRead))
+          at += bytesRead
+        }
+        await copy.utimes(Date.now() / 1_000, mtime.getTime() / 1_000)
+        await copy.sync()
+      } finally {
+        await copy.close()
+      }
+      await this.#inTurn(() => this.#admit(partial, join(root, dirname(name), shortened(basename(name))), bytes))
+    } catch (error) {
+      await unlink(partial).catch(() => undefined)
+      throw error
+    }
+  }
+
+  async #admit(partial: string, stem: string, bytes: number): Promise<void> {
+    // the versions of a file stay in order when the clock is set back
+    const copy = { stem, bytes, time: Math.max(Date.now(), (this.#last.get(stem)?.time ?? 0) + 1) }
+    while (existsSync(pathOf(copy))) copy.time++
+    mkdirSync(dirname(stem), { recursive: true, mode: 0o700 })
+    renameSync(partial, pathOf(copy))
+    this.#add(copy)
+    await this.#trim()
+  }
+
+  /** Synchronous, so that overlapping copies create one folder. */
+  #ensureRoot(): string {
+    if (this.#root !== undefined && isOwnFolder(this.#root)) return this.#root
+    if (this.#owner.ledger === '') throw new Error('there is no home folder')
+    const directory = dirname(this.#owner.ledger)
+    mkdirSync(directory, { recursive: true, mode: 0o700 })
+    const [root = join(directory, this.#prefix + randomBytes(12).toString('hex'))] = this.#roots()
+    mkdirSync(root, { recursive: true, mode: 0o700 })
+    // the owner has removed the trash, so its copies no longer count
+    if (this.#root !== undefined) this.#sweep()
+    return (this.#root = root)
+  }
+
+  /** Two processes with one ledger can each create a trash at the same moment. The limits hold for both together. */
+  #roots(): string[] {
+    const directory = dirname(this.#owner.ledger)
+    if (this.#owner.ledger === '' || !existsSync(join(directory, sep))) return []
+    const names = readdirSync(directory).filter((name) => name.startsWith(this.#prefix))
+    return names.map((name) => join(directory, name)).filter(isOwnFolder)
+  }
+
+  #sweep(): void {
+    this.#inTurn(async () => {
+      const found: TrashedFile[] = []
+      for (const root of this.#roots()) {
+        makePrivate(root)
+        await collect(root, found)
+      }
+      this.#last.clear()
+      this.#older.clear()
+      this.#bytes = 0
+      for (const copy of found.sort((a, b) => a.time - b.time)) this.#add(copy)
+      for (const copy of found) if (Date.now() - copy.time > this.#limits.maxAgeMS) await this.#drop(copy)
+      await this.#trim()
+    }).catch((error: unknown) => this.#warnOfBound(error))
+  }
+
+  #add(copy: TrashedFile): void {
+    const before = this.#last.get(copy.stem)
+    if (before) this.#older.add(before)
+    this.#last.delete(copy.stem)
+    this.#last.set(copy.stem, copy)
+    this.#bytes += copy.bytes
+  }
+
+  async #trim(): Promise<void> {
+    const { maxSize } = this.#limits
+    // the versions of a busy file must not fill a small volume
+    const room = this.#older.size === 0 ? Infinity : this.#bytes + (await freeBytes(dirname(this.#owner.ledger)))
+    await this.#dropDownTo(Math.min(maxSize, room / 2), this.#older)
+    await this.#dropDownTo(maxSize, this.#last.values())
+  }
+
+  async #dropDownTo(bytes: number, copies: Iterable<TrashedFile>): Promise<void> {
+    for (const copy of copies) {
+      if (this.#bytes <= bytes) return
+      await this.#drop(copy)
+    }
+  }
+
+  async #drop(copy: TrashedFile): Promise<void> {
+    this.#bytes -= copy.bytes
+    await unlink(pathOf(copy))
+      .catch(ifMissing)
+      .catch((error: unknown) => this.#warnOfBound(error))
+    if (this.#older.delete(copy)) return
+    this.#last.delete(copy.stem)
+    let parent = dirname(copy.stem)
+    while (!basename(parent).startsWith(this.#prefix) && (await removeEmpty(parent))) parent = dirname(parent)
+  }
+
+  #inTurn(step: () => Promise<void>): Promise<void> {
+    const done = this.#steps.then(step)
+    this.#steps = done.catch(() => undefined)
+    return done
+  }
+
+  #warnOfSize(name: string, bytes: number): void {
+    const { folder, reporter } = this.#owner
+    reporter.report({
+      code: 'ERR_TOO_LARGE',
+      subject: `trash size ${join(folder, name)}`,
+      cause: `a file of ${folder} is larger than the whole trash`,
+      detail: `the old contents of ${JSON.stringify(name)} are not kept`,
+      remedy: `raise the option trash.maxSize from ${this.#limits.maxSize} to at least ${bytes}`,
+    })
+  }
+
+  #warnOfBound(error: unknown): void {
+    const { folder, reporter } = this.#owner
+    reporter.report({
+      code: 'ERR_DENIED',
+      subject: `trash bound ${folder}`,
+      cause: `old copies cannot be removed from the trash of ${folder}`,
+      detail: String(error),
+      remedy: 'let this user read and write the folder of the option stateDirectory',
+    })
+  }
+}
+
+/** Finds the copies below a folder. Links and files with other names are not the library's, and stay. */
+async function collect(folder: string, found: TrashedFile[]): Promise<void> {
+  for await (const { name } of (await opendir(folder).catch(ifMissing)) ?? []) {
+    const path = join(folder, name)
+    const stats = lstatSync(path, { throwIfNoEntry: false })
+    const [, stem = '', ...parts] = copyName.exec(path) ?? []
+    const time = Date.parse(parts.join(':'))
+    if (stats?.isDirectory()) await collect(path, found)
+    else if (partialName.test(name)) await removePartial(path)
+    else if (stats?.isFile() && !Number.isNaN(time)) found.push({ stem, time, bytes: inBlocks(stats.size) })
+  }
+}
+
+/** Windows allows no colon in a name. */
+function pathOf({ stem, time }: TrashedFile): string {
+  return `${stem}~${new Date(time).toISOString().replaceAll(':', '-')}`
+}
+
+function shortened(name: string): string {
+  return Buffer.byteLength(name) <= nameBytesMax ? name : `${beginningOf(name, nameBytesMax - 13)}~${digest(name, 12)}`
+}
+
+/** Cuts between characters. */
+function beginningOf(text: string, bytes: number): string {
+  return text.slice(0, new TextEncoder().encodeInto(text, new Uint8Array(bytes)).read)
+}
+
+function inBlocks(size: number): number {
+  return Math.max(1, Math.ceil(size / blockBytes)) * blockBytes
+}
+
+/** Infinity if the file system does not report it. */
+async function freeBytes(folder: string): Promise<number> {
+  const stats = await statfs(folder).catch(() => undefined)
+  return stats && stats.blocks > 0 ? stats.bavail * stats.bsize : Infinity
+}
+
+/**
+ * In a public place such as /tmp, another user can create a link or a folder with the name of a trash. Elsewhere the
+ * owner proves nothing, because network file systems map users.
+ */
+function isOwnFolder(path: string): boolean {
+  const stats = lstatSync(path, { throwIfNoEntry: false })
+  if (!stats?.isDirectory()) return false
+  return stats.uid === process.geteuid?.() || (lstatSync(join(dirname(path), sep)).mode & 0o1000) === 0
+}
+
+/** A restored backup or the `fsGroup` of Kubernetes can open the trash to other users. */
+function makePrivate(root: string): void {
+  try {
+    chmodSync(root, 0o700)
+  } catch {
+    // some file systems store no modes
+  }
+}
+
+/** Resolves the links in the part of a path that exists. */
+function realPathOf(path: string): string {
+  try {
+    return realpathSync(path)
+  } catch {
+    return dirname(path) === path ? path : join(realPathOf(dirname(path)), basename(path))
+  }
+}

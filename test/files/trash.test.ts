@@ -1,0 +1,153 @@
+import { linkSync, readdirSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { useFakeTimers } from 'sinon'
+import t, { type Test } from 'tap'
+import { textOf } from '../../lib/common/warnings.js'
+import { Folder } from '../../lib/files/folder.js'
+import { FileOutput, FileSync, type FileSyncOptions } from '../../lib/files/index.js'
+import { Trash, type TrashOwner } from '../../lib/files/trash.js'
+import { warningsOf } from '../fixtures/warnings.js'
+import { emptyFolder, filesOf, trashed } from './fixtures/disk.js'
+import { Peers } from './fixtures/peers.js'
+
+async function fixture(t: Test, blocks = 1_000) {
+  const [root, state, warnings] = [await emptyFolder(t), await emptyFolder(t), [] as string[]]
+  const owner: TrashOwner = {
+    folder: root,
+    ledger: join(state, 'ledger'),
+    reporter: { report: (each) => void warnings.push(textOf(each)) },
+  }
+  const start = async () => {
+    const trash = new Trash(owner, { maxAgeMS: 60_000, maxSize: blocks * 4_096 })
+    t.teardown(() => trash.close())
+    const folder = await Folder.open(root, { maxFileSize: 1e7, maxTotalSize: 1e8 }, trash)
+    const write = async (name: string, ...texts: string[]) => {
+      for (const text of texts) await folder.write(name, Buffer.from(text), 1_000)
+    }
+    return { trash, folder, write }
+  }
+  return { root, state, warnings, start, top: () => join(state, readdirSync(state)[0] ?? ''), ...(await start()) }
+}
+
+t.test('keeps each replaced or removed version in a private folder, unless the contents stay', async (t) => {
+  const { folder, write, state, top } = await fixture(t)
+  await write('sub/x', '1', '1', '', '3')
+  await folder.remove('sub/x')
+  t.strictSame(await trashed(state), ['sub/x=1', 'sub/x=', 'sub/x=3'])
+  t.equal(statSync(top()).mode & 0o777, 0o700)
+})
+
+t.test('a copy is whole, and does not change with a hard link of its file', async (t) => {
+  const { write, root, state } = await fixture(t)
+  const text = 'abcdefg'.repeat(400_000)
+  await write('x', text)
+  linkSync(join(root, 'x'), join(root, 'twin'))
+  await write('x', 'new')
+  writeFileSync(join(root, 'twin'), 'changed')
+  t.ok((await trashed(state))[0] === `x=${text}`)
+})
+
+t.test('long and odd names stay apart, also after a restart', async (t) => {
+  const names = [
+    `${'😀'.repeat(63)}a`,
+    `${'😀'.repeat(63)}b`,
+    'n'.repeat(230),
+    '-a\u2028~',
+    'x~2026-01-01T00-00-00.000Z',
+  ]
+  const { write, state, trash, start } = await fixture(t, names.length)
+  for (const name of names) await write(name, '1', '2')
+  await trash.close()
+  const again = await start()
+  for (const name of names) await again.write(name, '3')
+  t.equal((await trashed(state)).map((copy) => copy.at(-1)).join(''), '22222')
+})
+
+t.test('older versions go before last copies, and a file above the bound displaces none', async (t) => {
+  const { write, state, warnings, top } = await fixture(t, 3)
+  await write('sub/quiet', '1', '2')
+  await write('busy', '1', '2', '3', '4', '5')
+  await write('large', 'x'.repeat(20_000), '')
+  t.strictSame(await trashed(state), ['busy=3', 'busy=4', 'sub/quiet=1'])
+  t.match(warnings, [/"large" are not kept; raise the option trash.maxSize/])
+  await Promise.all(['a', 'b'].map((name) => write(name, '1', '2')))
+  t.strictSame(await trashed(state), ['a=1', 'b=1', 'busy=4'])
+  t.equal(readdirSync(top()).length, 3, 'no empty folder stays')
+})
+
+t.test('copies expire without a further change, and other files stay', async (t) => {
+  const clock = useFakeTimers({
+    now: 1e12,
+    toFake: ['Date', 'setTimeout', 'clearTimeout'],
+    shouldClearNativeTimers: true,
+  })
+  t.teardown(() => clock.restore())
+  const { write, state, trash, top } = await fixture(t)
+  await write('old', '1', '2')
+  writeFileSync(join(top(), 'notes'), '')
+  clock.tick(59_000)
+  await write('young', '1', '2')
+  clock.tick(2_000)
+  await trash.close()
+  t.strictSame(await trashed(state), ['young=1'])
+  t.ok(readdirSync(top()).includes('notes'))
+})
+
+t.test('a removed trash is created anew, and a link in its place is not followed', async (t) => {
+  const { write, state, top } = await fixture(t, 2)
+  await write('gone', '1', '2')
+  const [path, elsewhere] = [top(), await emptyFolder(t)]
+  rmSync(path, { recursive: true })
+  symlinkSync(elsewhere, path)
+  await write('x', '1', '2', '3')
+  t.strictSame([await trashed(state), readdirSync(elsewhere)], [['x=1', 'x=2'], []])
+})
+
+for (const Kind of [FileOutput, FileSync]) {
+  /** Receives two versions of a file and its deletion, each in a run of its own. Resolves to the warnings. */
+  const receive = (folder: string, options: Pick<FileSyncOptions, 'trash' | 'stateDirectory'>) =>
+    warningsOf(async () => {
+      const peers = new Peers()
+      const [a, b] = [peers.add('a'), peers.add('b')]
+      for (const [index, record] of [{ data: '1' }, { data: '2' }, { deleted: true }].entries()) {
+        a.set('file:x', { ...record, time: 1_000 * (index + 1) })
+        await (await new Kind(b.peer, folder, options).ready()).close()
+      }
+    })
+
+  t.test(`${Kind.name} has a trash unless it is turned off, and warns once of one in its folder`, async (t) => {
+    for (const trash of [undefined, false]) {
+      const folder = await emptyFolder(t)
+      const stateDirectory = join(folder, 'state')
+      const warnings = await receive(folder, { stateDirectory, trash })
+      t.strictSame(await trashed(stateDirectory), trash === false ? [] : ['x=1', 'x=2'])
+      t.strictSame(
+        warnings.map((text) => text.includes('inside the shared folder')),
+        trash === false ? [] : [true],
+      )
+    }
+  })
+
+  t.test(`${Kind.name} goes on with a warning if the trash cannot be written`, async (t) => {
+    const [folder, stateDirectory, peers] = [await emptyFolder(t), join(await emptyFolder(t), 'file'), new Peers()]
+    writeFileSync(stateDirectory, '')
+    const a = peers.add('a')
+    a.set('file:x', { data: '1', time: 1 })
+    const warnings = await warningsOf(async () => {
+      await using share = await new Kind(peers.add('b').peer, folder, { stateDirectory }).ready()
+      a.set('file:x', { data: '2', time: 2 })
+      await new Promise((resolve) => share.once('written', resolve))
+    })
+    t.match(warnings.join(), /cannot be copied to the trash/)
+    t.strictSame(Object.values(await filesOf(folder)).sort(), Kind === FileSync ? ['1', '2'] : ['2'])
+  })
+
+  t.test(`${Kind.name} refuses a malformed option trash`, async (t) => {
+    for (const trash of ['folder', null, 0, { maxAge: 1 }, { maxAgeMS: 30 }, { maxSize: '1GB' }]) {
+      t.throws(() => new Kind(new Peers().add('a').peer, 'x', { trash: trash as never }), {
+        code: 'ERR_OPTION',
+        message: /trash/,
+      })
+    }
+  })
+}
