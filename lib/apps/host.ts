@@ -313,7 +313,9 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     }
     const version = stored?.manifest.version ?? before?.version
     const order = { run: true, peers, hash, version: hash === undefined ? undefined : version }
-    return this.#order(app, order, given === undefined)
+    const isPending = before?.replacesWorker === true && !this.#isProven(app, before)
+    const replacesWorker = before?.run === true && (isPending || this.#work.workers(serviceOf(app)).length > 0)
+    return this.#order(app, { ...order, ...(replacesWorker && { replacesWorker }) }, given === undefined)
   }
 
   /**

@@ -21,6 +21,11 @@ export interface Want {
   readonly hash: string | undefined
   /** Version of the manifest. */
   readonly version: number | undefined
+  /**
+   * Set if the app took tasks when the order was given. A peer that restarts or joins cannot see that by itself.
+   * Releases up to 1.3.0 ignore it.
+   */
+  readonly replacesWorker?: true
 }
 
 /** Status of an app on one peer. */
@@ -85,13 +90,13 @@ export function isLater(a: Want, b: Want | undefined): boolean {
 /** Reads an order that a peer published; undefined if it is malformed. */
 export function readWant(value: unknown, now: number): Want | undefined {
   if (typeof value !== 'object' || value === null) return undefined
-  const { run, order, at, peers, hash, version } = value as Partial<Record<keyof Want, unknown>>
+  const { run, order, at, peers, hash, version, replacesWorker } = value as Partial<Record<keyof Want, unknown>>
   if (!isWhole(at, now + aheadMsMax)) return undefined
   if (typeof run !== 'boolean' || typeof order !== 'string' || !/^[0-9a-f]{16}$/.test(order)) return undefined
   if (peers !== undefined && !isWhole(peers, peersMax)) return undefined
   if (hash !== undefined && !isHash(hash)) return undefined
   if (version !== undefined && !isWhole(version, Number.MAX_SAFE_INTEGER)) return undefined
-  return { run, order, at, peers, hash, version }
+  return { run, order, at, peers, hash, version, ...(replacesWorker === true && { replacesWorker }) }
 }
 
 /** Reads a status that a peer published; undefined if it is malformed. */

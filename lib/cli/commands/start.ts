@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { dirname, resolve } from 'node:path'
+import { basename, dirname, join, resolve } from 'node:path'
 import { Readable } from 'node:stream'
 import type { Command } from 'commander'
 import type { Deployment, Manifest, SignedManifest } from '../../apps/index.js'
@@ -24,6 +24,9 @@ interface KnownVersions {
   readonly highest?: number
   readonly previous?: Readonly<Record<string, SignedManifest>>
 }
+
+/** Names that compilers and bundlers give to their output in any project. */
+const buildFolder = /^(dist|_?build|built|out|output|lib|target|esm|cjs)$/i
 
 /** Adds the command `start`: starts a worker app on every peer. */
 export function start(program: Command): void {
@@ -100,6 +103,12 @@ async function deploy(
   progress.show(`packing ${source}`)
   // The app is checked before packing, so that an error names the source folder and not the copy.
   await findApp(app, source)
+  if (buildFolder.test(folder)) {
+    const cause = `the app's name ${app} comes from the build folder ${folder}, so another project can replace it`
+    warn(
+      `${cause}; build it into a folder with its own name, and deploy ${join(dirname(path), '<name>', basename(path))}`,
+    )
+  }
   await using packed = await packApp(source, { signal, privateKey })
   progress.clear()
   const leftOut = packed.leftOut.length === 0 ? '' : `, without ${packed.leftOut.join(', ')}`
@@ -107,7 +116,11 @@ async function deploy(
   if (options.json && leftOut !== '') warn(`packed${leftOut.slice(1)}`)
   if (options.trial) {
     progress.show(`trying ${app} here`)
-    await tryApp(app, packed.folder)
+    await tryApp(app, packed.folder).catch((error: Error) => {
+      const hint =
+        'the local trial ran without the environment variables of this shell or the peers; --no-trial skips it'
+      throw Object.assign(error, { message: `${error.message}; ${hint}` })
+    })
     progress.clear()
     signal.throwIfAborted()
     tell('it starts here')

@@ -230,3 +230,14 @@ for (const { version, commit } of besideReleases) {
     }
   })
 }
+
+t.test('a deploy warns of the name of a build folder, and a failed trial names its remedy', async (t) => {
+  const [{ peer }, cwd] = [await hosted(t, trusting), await tempFolder(t)]
+  await writeFiles(cwd, { key: keys.privateKey, 'dist/index.js': broken('no region') })
+  const args = [main, 'start', peer.name, 'dist/index.js', '--sign', 'key']
+  const stderr = await new Promise((done) =>
+    execFile(process.execPath, args, { cwd, env: childEnv() }, (_, __, err) => done(err)),
+  )
+  t.match(stderr, /name dist\/index comes from the build folder.*dist\/<name>\/index\.js/)
+  t.match(stderr, /no region.*without the environment.*--no-trial/)
+})

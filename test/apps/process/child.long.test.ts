@@ -1,5 +1,5 @@
 /** How the shim assigns the messages of real programs to their tasks. */
-import t from 'tap'
+import t, { type Test } from 'tap'
 import { isAlive } from '../../cli/fixtures/demo.js'
 import { Script, scriptFile, sourceOf } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
@@ -326,6 +326,74 @@ t.test('an app that computes ends with its killed peer, and so do its children',
       console.log(JSON.stringify([process.pid, child.pid]))
       for (const end = Date.now() + 60_000; Date.now() < end;);`,
   })
+  const peer = await peerWithApp(t, folder)
+  const pids = JSON.parse(peer.lines[0] ?? '') as number[]
+  t.teardown(() => pids.filter(isAlive).forEach((pid) => process.kill(pid, 'SIGKILL')))
+  peer.child.kill('SIGKILL')
+  await t.resolves(until(() => !pids.some(isAlive)))
+})
+
+t.test('a returned stream arrives whole or fails, and a generator gives its first value', async (t) => {
+  const { ask } = await running(
+    t,
+    `const { Readable, Stream } = require('stream')
+    const kinds = {
+      node: (chunks) => Readable.from(chunks),
+      web: (chunks) => ReadableStream.from(chunks),
+      old(chunks) {
+        const stream = new Stream()
+        setImmediate(() => (chunks.forEach((chunk) => stream.emit('data', chunk)), stream.emit('end')))
+        return stream
+      },
+      async *generator(chunks) { yield* chunks },
+    }
+    module.exports = ([kind, ...chunks]) => kinds[kind](chunks)`,
+  )
+  for (const kind of ['node', 'web', 'old']) {
+    t.strictSame(await ask([kind, 'a', 'b'], { streams: true }), ['a', 'b'])
+    t.match(await ask([kind, 'a', 'b']), /stream of several chunks.*x-ndjson/)
+    t.equal(await ask([kind, 'a']), 'a')
+  }
+  t.equal(await ask(['generator', 'a', 'b']), 'a')
+})
+
+t.test('a declared function of any form is the handler', async (t) => {
+  const program =
+    "export default Object.freeze(function main(a, b, c) { return a }); export const telepathine = 'handler'"
+  t.equal(await (await running(t, program, {}, 'w.mjs')).ask(1), 1)
+})
+
+/** Ends by itself after SIGTERM. Its child prints a line after that end, and has to be killed. */
+const polite = `const code = \`process.on('SIGTERM', () => {}); setInterval(() => {}, 1000); console.log(process.pid)
+    process.stdout.on('error', () => {})
+    process.stdin.resume().on('end', () => setTimeout(console.log, 100, 'child saved'))\`
+  const child = require('child_process').spawn(process.execPath, ['-e', code], { stdio: ['pipe', 1, 2] })
+  child.unref()
+  child.stdin.unref()
+  process.on('message', () => {})
+  process.on('SIGTERM', () => process.on('exit', () => console.log('app saved')))`
+
+t.test('an app that ends by itself in a stop runs its exit listeners, and its child keeps its grace', async (t) => {
+  const { runner, printed } = await running(t, polite)
+  await until(() => printed.length > 0)
+  await runner.stop()
+  await until(() => !isAlive(Number(printed[0])))
+  t.strictSame(printed.slice(1), ['app saved', 'child saved'])
+})
+
+t.test('the child of an app that ends by itself does not outlive a killed peer', async (t) => {
+  const folder = await tempFolder(t)
+  await writeFiles(folder, { 'zoo/w.cjs': polite })
+  const peer = await peerWithApp(t, folder)
+  const pid = Number(peer.lines[0])
+  t.teardown(() => void (isAlive(pid) && process.kill(pid, 'SIGKILL')))
+  t.ok(isAlive(pid))
+  peer.child.kill('SIGKILL')
+  await t.resolves(until(() => !isAlive(pid)))
+})
+
+/** Starts a process that hosts `zoo/w`, and waits for the app's first line. */
+async function peerWithApp(t: Test, folder: string): Promise<Script> {
   const peer = new Script(
     t,
     await scriptFile(
@@ -339,8 +407,5 @@ t.test('an app that computes ends with its killed peer, and so do its children',
     [folder],
   )
   t.ok(await peer.prints((lines) => lines.length > 0, 30_000), peer.stderr)
-  const pids = JSON.parse(peer.lines[0] ?? '') as number[]
-  t.teardown(() => pids.filter(isAlive).forEach((pid) => process.kill(pid, 'SIGKILL')))
-  peer.child.kill('SIGKILL')
-  await t.resolves(until(() => !pids.some(isAlive)))
-})
+  return peer
+}

@@ -6,6 +6,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import t from 'tap'
 import { handOverMs } from '../../../lib/apps/rollout/rollout.js'
+import { readWant } from '../../../lib/apps/rollout/wants.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
 import { clock } from '../fixtures/clock.js'
@@ -42,6 +43,58 @@ t.test('a version that never takes tasks ends the old one after the time for the
     t.equal(slot.standing.notice, hash === '2' ? 'it takes no tasks so far, unlike the version before' : undefined)
   }
   t.equal(waits, 1, 'a version that takes no tasks is replaced at once')
+})
+
+const open = 'setInterval(() => {}, 1000)'
+const idle = `${open}; module.exports = (task) => task`
+
+/** The hand-over ends at once. */
+const impatient: typeof clock = { ...clock, after: (ms, run) => clock.after(ms === handOverMs ? 1 : ms, run) }
+
+for (const [kind, file, program, error] of [
+  ['an undeclared handler beside a timer', 'w.cjs', idle, /add `export const telepathine/],
+  ['a declaration without a function', 'w.cjs', `${open}; exports.telepathine = 'handler'`, /not a function/],
+  [
+    'a declared handler behind an endless await',
+    'w.mjs',
+    `${open}; await new Promise(() => {}); export default () => 1; export const telepathine = 'handler'`,
+    /top-level await/,
+  ],
+  ['an Express app', 'w.cjs', `${open}; module.exports = (request, response, next) => {}`, undefined],
+  ['an endless top level', 'w.mjs', `${open}; await new Promise(() => {})`, undefined],
+] as const) {
+  t.test(`a version with ${kind} ${error ? 'does not replace' : 'replaces'} a worker`, async (t) => {
+    const { slot, stands, ask, folder } = await slotFor(t, { 1: echo('1') }, { clock: impatient })
+    await writeFiles(folder, { [`2/${file}`]: program })
+    for (const hash of ['1', '2']) {
+      slot.follow(order({ hash }), true)
+      await stands(({ state }) => state === 'running' || state === 'failed')
+    }
+    t.match(slot.standing, error ? { state: 'failed', error, version: 1 } : { state: 'running', version: 2 })
+    if (error) t.match(await ask(), { tag: '1' })
+  })
+}
+
+t.test('a peer without the old version refuses an idle handler only if the order replaces a worker', async (t) => {
+  const { slot, stands } = await slotFor(t, { 2: idle }, { clock: impatient, waitForTurn: async () => true })
+  slot.follow(order({ hash: '2', replacesWorker: true }), true)
+  await stands(({ state }) => state === 'running' || state === 'failed')
+  t.match(slot.standing, { state: 'failed', error: /`telepathine stop` before/ })
+  const want = order({ hash: '2' })
+  slot.follow(want, true)
+  await stands(running(want))
+})
+
+t.test('an order replaces a worker unless the app was stopped before', async (t) => {
+  const a = await hosted(t)
+  await writeFiles(a.folder, { 'apps/zoo/w.cjs': echo('1') })
+  const start = async () => {
+    await settled([a], 'zoo/w', a.host.run('zoo/w'), ({ state }) => state === 'running')
+    return readWant(a.host.app('zoo/w')?.want, Date.now())?.replacesWorker
+  }
+  t.strictSame([await start(), await start()], [undefined, true])
+  a.host.halt('zoo/w')
+  t.equal(await start(), undefined)
 })
 
 t.test('an app that listens on a port is replaced', async (t) => {
