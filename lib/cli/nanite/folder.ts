@@ -1,10 +1,12 @@
 import { readdir } from 'node:fs/promises'
 import { basename, extname, join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
+import { warnOnce } from '../../common/warnings.js'
 import { isActor, isActorClass, type Actor, type Agent } from '../../nanite/index.js'
 import { namespaceOf } from './namespace.js'
 
 const script = /\.[cm]?js$/
+const typeScript = /(?<!\.d)\.([cm]?ts|tsx)$/
 
 /**
  * Loads `actors/*.js` and then `init.js` of a folder, with `Nanite` as a global. Registers exported actors and classes
@@ -26,7 +28,7 @@ async function registerActors(folder: string, agent: Agent): Promise<void> {
   }
   Object.assign(globalThis, { Nanite: Object.assign(namespace, { register, Dispatcher: { register } }) })
   const top = resolve(folder)
-  const files = (await scripts(top, 'init')).filter((path) => basename(path, extname(path)) === 'init')
+  const files = await scripts(top, 'init')
   const exported = new Map<unknown, string>()
   for (const path of await scripts(join(top, 'actors'))) {
     for (const value of exportsOf(await load(path))) if (!exported.has(value)) exported.set(value, path)
@@ -35,8 +37,7 @@ async function registerActors(folder: string, agent: Agent): Promise<void> {
   for (const [value, path] of exported) {
     if (registered.has(value)) continue
     // an anonymous default class is named after its file
-    if (isActorClass(value))
-      register(new value(), /^_?default(_1)?$|^$/.test(value.name) ? basename(path, extname(path)) : undefined)
+    if (isActorClass(value)) register(new value(), /^_?default(_1)?$|^$/.test(value.name) ? stemOf(path) : undefined)
     else if (isActor(value) && !registered.has(value)) register(value)
   }
   if (agent.services.length > 0) return
@@ -50,16 +51,25 @@ function exportsOf(module: Record<string, unknown>): unknown[] {
   return [...Object.values(module), ...(isExports ? Object.values<unknown>({ ...inner }) : [])]
 }
 
-/** Returns the paths of the scripts in a folder, sorted by name. */
+/** Returns the paths of the scripts in a folder, sorted by name. Warns of TypeScript that is not compiled. */
 async function scripts(folder: string, what = 'actors'): Promise<string[]> {
   const found = await readdir(folder).catch((error: NodeJS.ErrnoException) => {
     if (error.code === 'ENOENT' && what === 'actors') return []
     throw error
   })
-  return found
-    .filter((name) => script.test(name))
-    .sort()
-    .map((name) => join(folder, name))
+  const wanted = found.filter((name) => what === 'actors' || stemOf(name) === what)
+  const names = wanted.filter((name) => script.test(name))
+  const compiled = new Set(names.map(stemOf))
+  const skipped = wanted.filter((name) => typeScript.test(name) && !compiled.has(stemOf(name)))
+  if (skipped.length > 0) {
+    const remedy = 'compile each to JavaScript, or export its actors from a .js file'
+    warnOnce(`TypeScript in ${folder}`, `the agent does not load ${skipped.join(', ')} in ${folder}: ${remedy}`)
+  }
+  return names.sort().map((name) => join(folder, name))
+}
+
+function stemOf(path: string): string {
+  return basename(path, extname(path))
 }
 
 async function load(path: string): Promise<Record<string, unknown>> {

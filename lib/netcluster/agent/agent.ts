@@ -104,6 +104,7 @@ export class NCAgent {
 
   /**
    * Connects to a channel. With a callback, it is called with the result, and the promise does not reject.
+   * If the callback has no parameter, a failure also causes a warning.
    *
    * A failed first attempt is not repeated. After that the agent stays connected until {@link NCAgent.disconnect}.
    *
@@ -115,7 +116,16 @@ export class NCAgent {
     if (callback === undefined) return connected
     return connected.then(
       () => this.#guard(() => callback()),
-      (error: unknown) => this.#guard(() => callback(error as Error)),
+      (error: unknown) => {
+        const { code, message: detail } = error as NodeJS.ErrnoException
+        // after disconnect() the program expects no connection
+        if (callback.length === 0 && code !== 'ERR_STOPPED') {
+          const cause = `an agent could not connect to channel ${describe(channel)}, and does not try again`
+          const remedy = 'start the server first, or handle the error that the callback of connect() receives'
+          reportToAll({ code: 'ERR_PEER_LOST', subject: cause, cause, detail, remedy })
+        }
+        this.#guard(() => callback(error as Error))
+      },
     )
   }
 

@@ -5,6 +5,7 @@ import { Telepathine } from '../../../lib/telepathine.js'
 import { tempFolder } from '../../apps/fixtures/archive.js'
 import { writeFiles } from '../../apps/fixtures/hosts.js'
 import { until } from '../../fixtures/until.js'
+import { warningsOf } from '../../fixtures/warnings.js'
 
 t.test('loads compiled actors, and offers none before init.js has run', async (t) => {
   const folder = await tempFolder(t)
@@ -27,4 +28,14 @@ t.test('loads compiled actors, and offers none before init.js has run', async (t
   await loaded
   await until(() => mapper.agents()[0]?.services.length === 2)
   t.strictSame(agent.services.toSorted(), ['/early/list', '/mock/list'])
+})
+
+t.test('names the TypeScript files that are not compiled', async (t) => {
+  const folder = await tempFolder(t)
+  const names = ['init.ts', 'other.ts', 'actors/mailer.mts', 'actors/done.ts', 'actors/done.js', 'actors/types.d.ts']
+  await writeFiles(folder, Object.fromEntries(names.map((name) => [name, ''])))
+  await using peer = await new Telepathine(0).start().ready()
+  await using agent = new Agent(peer)
+  const warnings = await warningsOf(() => t.rejects(loadActors(folder, agent), /has no actors/))
+  t.match(warnings, [/does not load init\.ts in/, /does not load mailer\.mts in/])
 })

@@ -226,3 +226,9 @@ t.test('a connection that is lost with a full buffer causes drain, and a warning
   })
   t.match(warnings, [/^1 messages on channel A may not have arrived; listen to the event undelivered/])
 })
+
+t.test('a failed connection causes a warning only if the callback takes no error', async (t) => {
+  const agent = new NCAgent({ socketdir: (await serve(t, { A: {} })).socketdir })
+  t.strictSame(await warningsOf(() => agent.connect('B', (error) => error)), [])
+  t.match(await warningsOf(() => agent.connect('B', () => undefined)), [/no server listens.*start the server first/])
+})
