@@ -70,7 +70,7 @@ export class Trash implements Keeper {
     owner.reporter.report({
       code: 'ERR_OPTION',
       subject: `trash inside ${folder}`,
-      cause: `the trash lies inside the shared folder ${folder}, so a program that publishes it can reveal deleted files`,
+      cause: `the trash lies inside the shared folder ${folder}, where a web server could publish deleted files`,
       remedy: 'set the option stateDirectory to a folder outside it, or the option trash to false',
     })
   }

@@ -70,8 +70,8 @@ t.test('older versions go before last copies, and a file above the bound displac
   await write('large', 'x'.repeat(20_000), '')
   t.strictSame(await trashed(state), ['busy=3', 'busy=4', 'sub/quiet=1'])
   t.match(warnings, [/"large" are not kept; raise the option trash.maxSize/])
-  await Promise.all(['a', 'b'].map((name) => write(name, '1', '2')))
-  t.strictSame(await trashed(state), ['a=1', 'b=1', 'busy=4'])
+  await Promise.all(['a', 'c'].map((name) => write(name, '1', '2')))
+  t.strictSame(await trashed(state), ['a=1', 'busy=4', 'c=1'])
   t.equal(readdirSync(top()).length, 3, 'no empty folder stays')
 })
 
