@@ -63,6 +63,8 @@ export interface EmbeddedHost {
   transaction(act: () => void): Promise<unknown>
   /** Makes later reads see what other processes have written by now. */
   refresh(): void
+  /** A read has ended, and needs its snapshot no longer. */
+  release?(): void
   /** A read has failed. */
   failed?(): void
   /** Sends notices to all other processes. */
@@ -356,6 +358,8 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     } catch (error) {
       this.#host.failed?.()
       throw error
+    } finally {
+      this.#host.release?.()
     }
   }
 

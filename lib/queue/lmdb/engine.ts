@@ -107,6 +107,10 @@ class Folder implements EmbeddedHost {
     this.table.refresh()
   }
 
+  release(): void {
+    this.table.release()
+  }
+
   failed(): void {
     void this.#reopen()
   }

@@ -47,6 +47,14 @@ export class Environment implements Table {
     this.#usable().resetReadTxn()
   }
 
+  /**
+   * Ends the snapshot of the last reads. No process can reuse a page while a snapshot lasts, and lmdb-js ends it only
+   * by a timer, which a blocked event loop does not run.
+   */
+  release(): void {
+    if (this.#fault === undefined) this.#database.resetReadTxn()
+  }
+
   get(key: KeyPart[]): unknown {
     return this.#usable().get(key)
   }
@@ -160,6 +168,7 @@ function isUsable(database: Database): boolean {
   try {
     database.resetReadTxn()
     database.get(['format'])
+    database.resetReadTxn()
     return true
   } catch (error) {
     log('%O', error)

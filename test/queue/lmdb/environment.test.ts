@@ -1,16 +1,43 @@
-import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
+import { mkdtemp, readdir, readFile, realpath, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import * as lmdb from 'lmdb'
 import t, { type Test } from 'tap'
 import { Environment, openEnvironment } from '../../../lib/queue/lmdb/environment.js'
 import { batchOptions, type Database } from '../../../lib/queue/lmdb/transaction.js'
+import { openQueue } from '../../../lib/work/index.js'
 import { fillMeta } from '../fixtures/full-meta.js'
 
 t.test('users cannot install an older lmdb than the tests use', async (t) => {
   const text = await readFile(join(import.meta.dirname, '../../../package.json'), 'utf8')
   const { peerDependencies, devDependencies } = JSON.parse(text) as Record<string, { readonly lmdb: string }>
   t.equal(peerDependencies?.lmdb, devDependencies?.lmdb)
+})
+
+t.test('no snapshot outlasts a read, so a blocked caller keeps no page from being reused', async (t) => {
+  const path = await realpath(await mkdtemp(join(tmpdir(), 'telepathine-queue-')))
+  const database: Database = lmdb.open({ path, noSubdir: false, overlappingSync: false, ...batchOptions })
+  const share = await openEnvironment(
+    path,
+    () => database,
+    async (act) => act(),
+  )
+  t.teardown(() => share.close().then(() => rm(path, { recursive: true, force: true })))
+  await using queue = await openQueue(`file:${path}`)
+  const store = queue.store('s')
+  const reads = [
+    () => store.update('k', () => 1),
+    () => store.update('k', (old) => old),
+    () => store.get('k'),
+    () => store.keys().next(),
+    () => queue.engine.depths(),
+    () => queue.engine.outcome('token'),
+  ]
+  for (const read of reads) {
+    await read()
+    // LMDB lists each reader with the number of its snapshot, or with a dash.
+    t.match(database.readerList(), /txnid\n(.* -\n)+$/)
+  }
 })
 
 t.test('a backup that has not begun to copy is refused when its folder is closed', async (t) => {
