@@ -6,10 +6,7 @@ import { checkMoment } from '../../common/time/times.js'
 import { need } from '../capabilities.js'
 import type { EngineStores, ItemValue } from '../engine.js'
 import type { KeyLines } from './key-lines.js'
-
-const nameBytesMax = 200
-const keyBytesMax = 512
-const valueBytesMax = 1 << 20
+import { checkText, keyBytesMax, nameBytesMax, valueBytesMax } from './limits.js'
 
 /**
  * Values by key that all processes of a queue share; see {@link Queue.store}. Each key is linearizable: an operation
@@ -36,8 +33,13 @@ export class Store<V = unknown> {
 
   /** A copy of the key's value; undefined if the value is missing or has expired. */
   async get(key: string): Promise<V | undefined> {
-    checkText('key', key, 1, keyBytesMax)
-    return this.#decode((await this.#lines.add(this.name, key, { kind: 'get' })) as ItemValue | undefined)
+    return this.#decode(await this.#read(key))
+  }
+
+  /** @internal */
+  async getWithExpiry(key: string): Promise<[value: V | undefined, expiresAt: number | undefined]> {
+    const found = await this.#read(key)
+    return [this.#decode(found), found?.expiresAt]
   }
 
   /**
@@ -63,25 +65,30 @@ export class Store<V = unknown> {
    *
    * @param change gets a copy of the value. It runs again if another process was faster, and only its last run counts.
    * It must not be `async`. If it throws, the value stays and the call rejects with that error.
-   * @param expiresAt unix time in milliseconds, or Infinity for never. By default the key keeps its lifetime.
+   * @param expiresAt unix time in milliseconds, or Infinity for never. By default the key keeps its lifetime. A
+   * function computes that time from the present one, which is undefined for a missing key. It runs after each run of
+   * `change` that returns a value, under the same rules.
    * @throws TelepathineError by rejection: `ERR_VALUE`, also for `expiresAt`; `ERR_TOO_LARGE`; `ERR_OPTION` without a
    * function; `ERR_BUSY` if other processes were faster 1,000 times in a row. The value is unchanged then.
    */
   async update<Next extends V | undefined>(
     key: string,
     change: (old: V | undefined) => Next,
-    expiresAt?: number,
+    expiresAt?: number | ((present: number | undefined) => number | undefined),
   ): Promise<Next> {
     checkText('key', key, 1, keyBytesMax)
     if (typeof change !== 'function') throw refuse('update function', change, 'a function')
-    const expiry = this.#checkExpiry(expiresAt)
+    const fixed = typeof expiresAt === 'function' ? undefined : this.#checkExpiry(expiresAt)
     // Without its own context, `change` would see the AsyncLocalStorage of another caller that shares the commit.
     const context = new AsyncResource('telepathine')
     const apply = (old: ItemValue | undefined): [ItemValue | undefined, Next] => {
       const next = context.runInAsyncScope(change, undefined, this.#decode(old))
-      if (isThenable(next)) {
-        next.then(undefined, () => undefined)
-        throw new TelepathineError('ERR_VALUE', 'update function must return the value, got a promise: remove async')
+      refusePromise(next, 'update function must return the value')
+      let expiry = fixed
+      if (typeof expiresAt === 'function' && next !== undefined) {
+        const computed = context.runInAsyncScope(expiresAt, undefined, old?.expiresAt)
+        refusePromise(computed, 'expiresAt function must return the time')
+        expiry = this.#checkExpiry(computed)
       }
       return [this.#encode(next, expiry ?? old?.expiresAt ?? Infinity), next]
     }
@@ -117,6 +124,11 @@ export class Store<V = unknown> {
     })
   }
 
+  #read(key: string): Promise<ItemValue | undefined> {
+    checkText('key', key, 1, keyBytesMax)
+    return this.#lines.add(this.name, key, { kind: 'get' }) as Promise<ItemValue | undefined>
+  }
+
   #checkExpiry(expiresAt: unknown): number | undefined {
     if (expiresAt === undefined) return undefined
     const moment = Math.floor(checkMoment('expiresAt', expiresAt, this.#lines.clock.wall(), 'ERR_VALUE'))
@@ -135,10 +147,8 @@ export class Store<V = unknown> {
   }
 }
 
-/** Refuses lone surrogates: UTF-8 cannot encode them, so two different keys would be stored as the same bytes. */
-function checkText(name: string, text: unknown, bytesMin: number, bytesMax: number): void {
-  const bytes = typeof text === 'string' && text.isWellFormed() ? Buffer.byteLength(text) : -1
-  if (bytes >= bytesMin && bytes <= bytesMax) return
-  const rule = `a well-formed string of ${bytesMin} to ${bytesMax} bytes`
-  throw refuse(name, text, rule, 'ERR_KEY')
+function refusePromise(result: unknown, rule: string): void {
+  if (!isThenable(result)) return
+  result.then(undefined, () => undefined)
+  throw new TelepathineError('ERR_VALUE', `${rule}, got a promise: remove async`)
 }

@@ -15,5 +15,10 @@ export async function useStores(queue: Queue): Promise<[number, number | undefin
   // @ts-expect-error: the function must not be async
   await counts.update('k', async () => 1)
   await counts.update('k', () => undefined)
+  await counts.update(
+    'k',
+    () => 1,
+    (present) => present ?? Date.now() + 1_000,
+  )
   return [await counts.update('k', (old = 0) => old + 1), await counts.get('k')]
 }
