@@ -1,9 +1,10 @@
-import type { ServerResponse } from 'node:http'
 import { refuse } from '../common/arguments.js'
 import { OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
+import { holdDuring } from './held-response.js'
+import { SessionTable, type WebSession } from './session-table.js'
 
 /** Options of {@link sessionStore}. */
 export interface SessionStoreOptions {
@@ -11,18 +12,10 @@ export interface SessionStoreOptions {
   lifetimeMS?: number | undefined
 }
 
-interface Session {
-  /** Only a session of express-session has this; a plain object of the user lacks it. */
-  readonly req?: { readonly res?: Partial<ServerResponse> }
-  readonly cookie?: { readonly expires?: Date | string | false | null }
-}
-
 type Callback<T> = (error: unknown, result?: T) => void
 
 /** The base class that express-session exports. */
-type BaseStore = new () => { createSession(request: unknown, data: unknown): Session }
-
-const outdated = new Error('another request has given the session a longer lifetime')
+type BaseStore = new () => { createSession(request: unknown, data: WebSession): WebSession }
 
 const sessionOptions = new OptionReader<SessionStoreOptions>(['lifetimeMS'])
 
@@ -48,79 +41,48 @@ export function sessionStore<Base>(
   const texts = checkStore<string>('sessionStore', store)
   const { lifetimeMS = 86_400_000 } = sessionOptions.read(options)
   if (checkDuration('lifetimeMS', lifetimeMS, 'ERR_OPTION') === 0) throw refuse('lifetimeMS', 0, 'above 0')
-  /** The sessions that were loaded or saved. If the store lacks such a session, it has ended and must not be saved. */
-  const stored = new WeakMap<Session, { readonly id: unknown; readonly expires: string }>()
-  const remember = (data: Session, id: unknown) => stored.set(data, { id, expires: expiresOf(data) })
-
-  const expiryOf = ({ cookie }: Session): number =>
-    // A past expiry counts as now, because a cookie that expires in 1970 is a common way to end a session.
-    cookie?.expires ? Math.max(new Date(cookie.expires).getTime(), Date.now()) : Date.now() + lifetimeMS
-  const read = async (id: string): Promise<Session | null> => JSON.parse((await texts.get(id)) ?? 'null') as Session
-  const ids = async (): Promise<string[]> => {
-    const all: string[] = []
-    for await (const id of texts.keys()) all.push(id)
-    return all
-  }
+  const sessions = new SessionTable(texts, lifetimeMS)
 
   class TelepathineSessionStore extends (session.Store as unknown as BaseStore) {
-    override createSession(request: { readonly sessionID?: string }, data: unknown): Session {
-      const loaded = super.createSession(request, data)
-      remember(loaded, request.sessionID)
-      return loaded
+    override createSession(request: { readonly sessionID?: string }, data: WebSession): WebSession {
+      const created = super.createSession(request, data)
+      sessions.loaded(request.sessionID, data, created)
+      return created
     }
 
-    get(id: string, done: Callback<Session | null>): void {
-      answer(done, () => read(id))
+    get(id: string, done?: Callback<WebSession | null>) {
+      return answer(done, () => sessions.get(id))
     }
 
-    set(id: string, data: Session, done?: Callback<void>): void {
-      answer(done, async () => {
-        const [text, expiresAt] = [JSON.stringify(data), expiryOf(data)]
-        const isStored = stored.get(data)?.id === id
-        // express-session sends the headers during the save. They are held back, or a client could follow a redirect
-        // before its session is stored.
-        const response = data.req?.res
-        if (response?.writableEnded === false) response.cork?.()
-        try {
-          await (isStored ? texts.update(id, (old) => old && text, expiresAt) : texts.set(id, text, expiresAt))
-        } finally {
-          if (response?.writableEnded === false) response.uncork?.()
-        }
-        if (data.req !== undefined) remember(data, id)
-      })
+    set(id: string, data: WebSession, done?: Callback<void>) {
+      return answer(done, async () => holdDuring(data.req?.res, sessions.set(id, data)))
     }
 
-    touch(id: string, data: Session, done?: Callback<void>): void {
-      const renew = (old?: string): string | undefined => {
-        if (old === undefined) return undefined
-        const present = JSON.parse(old) as Session
-        // Throws to keep a newer, longer lifetime. Even an update that returned the old value would replace it.
-        if (expiresOf(present) !== stored.get(data)?.expires && expiryOf(present) > expiryOf(data)) throw outdated
-        return JSON.stringify({ ...present, cookie: data.cookie })
-      }
-      answer(done, async () => {
-        await texts.update(id, renew, expiryOf(data)).catch((error: unknown) => {
-          if (error !== outdated) throw error
-        })
-      })
+    touch(id: string, data: WebSession, done?: Callback<void>) {
+      return answer(done, () => sessions.touch(id, data))
     }
 
-    destroy(id: string, done?: Callback<void>): void {
-      answer(done, async () => void (await texts.delete(id)))
+    destroy(id: string, done?: Callback<void>) {
+      return answer(done, () => sessions.destroy(id))
     }
 
-    clear(done?: Callback<void>): void {
-      answer(done, () => texts.clear())
+    clear(done?: Callback<void>) {
+      return answer(done, () => texts.clear())
     }
 
-    length(done: Callback<number>): void {
-      answer(done, async () => (await ids()).length)
+    ids(done?: Callback<string[]>) {
+      return answer(done, () => sessions.ids())
+    }
+
+    length(done?: Callback<number>) {
+      return answer(done, async () => (await sessions.ids()).length)
     }
 
     /** By id, as the `MemoryStore` of express-session returns them. */
-    all(done: Callback<Record<string, Session | null>>): void {
-      answer(done, async () => {
-        const entries = await Promise.all((await ids()).map(async (id) => [id, await read(id)] as const))
+    all(done?: Callback<Record<string, WebSession | null>>) {
+      return answer(done, async () => {
+        const ids = await sessions.ids()
+        const entries = await Promise.all(ids.map(async (id) => [id, await sessions.get(id)] as const))
         return Object.fromEntries(entries.filter(([, data]) => data !== null))
       })
     }
@@ -128,14 +90,15 @@ export function sessionStore<Base>(
   return new TelepathineSessionStore() as Base
 }
 
-function expiresOf({ cookie }: Session): string {
-  return JSON.stringify(cookie?.expires ?? null)
-}
-
-/** The callback runs outside the promise, so that an error in it is not taken for a failure of the store. */
-function answer<T>(done: Callback<T> | undefined, act: () => Promise<T>): void {
-  act().then(
+/**
+ * The callback runs outside the promise, so that an error in it is not taken for a failure of the store. A call without
+ * a callback gets the promise, as from connect-redis. Its rejection counts as handled.
+ */
+function answer<T>(done: Callback<T> | undefined, act: () => Promise<T>): Promise<T> | undefined {
+  const acting = act()
+  acting.then(
     (result) => done && process.nextTick(done, null, result),
     (error: unknown) => done && process.nextTick(done, error),
   )
+  return done ? undefined : acting
 }

@@ -5,6 +5,7 @@ import { text } from 'node:stream/consumers'
 import { promisify } from 'node:util'
 import express, { type Request } from 'express'
 import session, { type SessionData } from 'express-session'
+import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import { sessionStore } from '../../lib/stores/index.js'
 import { openQueue } from '../../lib/work/index.js'
@@ -62,6 +63,89 @@ t.test('a slow request does not shorten a lifetime that another one has extended
   shortening.cookie.maxAge = 60_000
   await touch('id', shortening)
   t.ok((await leftMs('id')) <= 60_000, 'a request may shorten it on purpose')
+})
+
+/** A stored session on a stopped clock. `costOf` counts the reads and the writes of the engine. */
+async function loggedIn(t: Test, maxAge: number | undefined) {
+  const clock = sinon.useFakeTimers({ now: Date.now(), toFake: ['Date'] })
+  t.teardown(() => clock.restore())
+  const parts = await setUp(t)
+  const { queue, store, get, set } = parts
+  await set('id', { cookie: Object.assign(new session.Cookie(), maxAge === undefined ? {} : { maxAge }) })
+  const spies = (['get', 'change'] as const).map((name) => sinon.spy(queue.engine.stores!, name))
+  return {
+    ...parts,
+    clock,
+    load: async () => {
+      const loaded = store.createSession({ sessionID: 'id' } as Request, (await get('id')) as SessionData)
+      loaded.touch()
+      return loaded
+    },
+    costOf: async (run: () => Promise<unknown>) => {
+      for (const spy of spies) spy.resetHistory()
+      await run()
+      return spies.map(({ callCount }) => callCount)
+    },
+  }
+}
+
+for (const [maxAge, skippedMs] of [
+  [undefined, 600],
+  [100_000, 1_000],
+  [86_400_000, 60_000],
+] as const) {
+  t.test(`a session with a maxAge of ${maxAge} is renewed after ${skippedMs} ms, and only read before`, async (t) => {
+    const { clock, load, touch, set, costOf, leftMs } = await loggedIn(t, maxAge)
+    const request = async () => touch('id', await load())
+    clock.tick(skippedMs - 1)
+    t.same(await costOf(request), [1, 0])
+    t.same(await costOf(async () => set('id', await load())), [2, 0], 'resave writes nothing either')
+    clock.tick(1)
+    const parallel = await load()
+    t.same(await costOf(request), [2, 1])
+    t.equal(await leftMs('id'), maxAge ?? 60_000)
+    clock.tick(1)
+    parallel.touch()
+    t.same(await costOf(() => touch('id', parallel)), [1, 0])
+  })
+}
+
+t.test('a renewal stores an earlier end or a changed cookie, however small the change', async (t) => {
+  const { load, get, touch, leftMs } = await loggedIn(t, 100_000)
+  const loaded = await load()
+  loaded.cookie.maxAge = 99_999
+  await touch('id', loaded)
+  t.equal(await leftMs('id'), 99_999)
+  loaded.cookie.sameSite = 'strict'
+  await touch('id', loaded)
+  t.match(await get('id'), { cookie: { sameSite: 'strict' } })
+  await touch('id', dataOf('anna', new Date(Date.now() + 5_000)))
+  t.equal(await leftMs('id'), 5_000)
+})
+
+t.test('a shortened lifetime holds against renewals before and after it', async (t) => {
+  const { clock, load, touch, leftMs } = await loggedIn(t, 100_000)
+  clock.tick(5_000)
+  const [before, shortening, after] = [await load(), await load(), await load()]
+  shortening.cookie.maxAge = 10_000
+  for (const loaded of [before, shortening, after]) await touch('id', loaded)
+  t.equal(await leftMs('id'), 10_000)
+})
+
+t.test('a renewal waits for a save that is under way', async (t) => {
+  const { queue, store, load, touch } = await loggedIn(t, 100_000)
+  const loaded = Object.assign(await load(), { user: 'ben' })
+  store.set('id', loaded)
+  await touch('id', loaded)
+  t.match(await queue.engine.stores?.get('s', 'id'), { revision: 2 })
+})
+
+t.test('a missing or impossible id means no session, and cannot be saved', async (t) => {
+  const { get, set, touch, destroy } = await setUp(t)
+  for (const id of [undefined, null, false, '', 5, '\ud800', 'x'.repeat(513)] as string[]) {
+    t.strictSame([await get(id), await touch(id, dataOf('anna')), await destroy(id)], [null, undefined, undefined])
+    await t.rejects(set(id, dataOf('anna')), { code: 'ERR_KEY' })
+  }
 })
 
 t.test('the headers of a redirect leave only when the login is stored', async (t) => {
