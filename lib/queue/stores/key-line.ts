@@ -1,9 +1,12 @@
 import { describe } from '../../common/arguments.js'
+import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf } from '../../common/thrown.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { EngineStores, Item, ItemChange, ItemValue } from '../engine.js'
 import type { RoundLimit } from './round-limit.js'
+
+const log = createDebug('telepathine:queue')
 
 /** Most operations, and most bytes, that share one commit. A larger batch would block the event loop. */
 const sharedMax = 1_000
@@ -11,6 +14,8 @@ const sharedBytesMax = 4 << 20
 const conflictsMax = 1_000
 /** A round that has conflicted for this long claims its key. Otherwise a process nearer the server would always win. */
 const claimAfterMs = 50
+/** Most tries to release a claim. Only an older claim makes a try fail. */
+const releasesMax = 10
 
 /** `get` resolves to the value, `delete` to whether there was one, and `update` to the second result of `apply`. */
 export type Operation =
@@ -117,20 +122,48 @@ export class KeyLine {
   async #compareAndSet(first: Item | undefined): Promise<void> {
     const { clock } = this.#parts
     const beganAt = Math.floor(clock.wall())
+    let hasClaimed = false
     for (let found = first, conflicts = 0; conflicts < conflictsMax; conflicts++) {
       const { value, outcomes } = this.#draft(found)
-      if (isSame(value, found)) return this.#settle(outcomes)
+      if (isSame(value, found)) {
+        if (hasClaimed) await this.#release(beganAt, found)
+        return this.#settle(outcomes)
+      }
       // A conflict returns the value as read from now on, so the operations that have arrived so far may join the
       // retry.
       this.#count = this.#waiting.length
       const claim = conflicts > 0 && clock.wall() - beganAt >= claimAfterMs ? beganAt : undefined
       const result = await this.#change({ value, revision: found?.revision ?? 0, claim })
-      if (result.isDone) return this.#settle(outcomes)
+      if (result.isDone) {
+        // A value that replaces an expired one inherits its claim.
+        if (hasClaimed && found === undefined) await this.#release(beganAt)
+        return this.#settle(outcomes)
+      }
+      hasClaimed ||= claim !== undefined
       if (this.#parts.engine.changeInPlace !== undefined) return this.#changeInPlace()
       found = result.found
     }
     const message = `other processes changed the key ${describe(this.#key)} first, ${conflictsMax} times in a row`
     throw new TelepathineError('ERR_BUSY', `${message}: spread the updates over more keys`)
+  }
+
+  /**
+   * Ends this round's claim, for which other processes would wait until it lapses. Only a change of a live value ends
+   * a claim, so the value is stored again as it is.
+   */
+  async #release(claim: number, known?: Item): Promise<void> {
+    try {
+      let found = known ?? (await this.#parts.engine.get(this.#parts.store, this.#key))
+      for (let tries = 0; found !== undefined && tries < releasesMax; tries++) {
+        const result = await this.#change({ value: found, revision: found.revision, claim })
+        // A refusal at the same revision shows that the claim belongs to another process.
+        if (result.isDone || result.found?.revision === found.revision) return
+        found = result.found
+      }
+    } catch (error) {
+      // The operations have had their effect, and the claim lapses by itself.
+      log('%O', error)
+    }
   }
 
   /**

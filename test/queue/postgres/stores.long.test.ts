@@ -1,6 +1,10 @@
+import { promisify } from 'node:util'
+import type { Request } from 'express'
+import session, { type SessionData } from 'express-session'
 import t from 'tap'
 import type { Item } from '../../../lib/queue/engine.js'
 import { Queue } from '../../../lib/queue/queue.js'
+import { sessionStore } from '../../../lib/stores/index.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
@@ -70,6 +74,46 @@ t.test('stores on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
       t.equal(await nearStore?.get('k'), 1_000_000 + nearUpdates)
     },
   )
+
+  await t.test('a request that only reads its session takes one statement', async (t) => {
+    const tapped = await new TestSchema(server.url).open(t)
+    const store = sessionStore(session, new Queue('postgres://', tapped.engine).store('s')) as Required<session.Store>
+    await promisify(store.set.bind(store))('id', { cookie: new session.Cookie() })
+    let statements = 0
+    tapped.intercept = (args, send) => {
+      if (args.includes('"store"')) statements++
+      return send()
+    }
+    const data = (await promisify(store.get.bind(store))('id')) as SessionData
+    await promisify(store.touch.bind(store))('id', store.createSession({ sessionID: 'id' } as Request, data))
+    t.equal(statements, 1)
+  })
+
+  await t.test('an update leaves no reservation if it changes nothing, throws, or finds its key expired', async (t) => {
+    const schema = new TestSchema(server.url)
+    const tapped = await schema.open(t)
+    const store = new Queue('postgres://', tapped.engine).store<number>('s')
+    const end = Date.now() + 3_600_000
+    for (const ending of ['same', 'throws', 'expired']) {
+      await store.set('k', 5, end)
+      let hasClaimed = false
+      tapped.intercept = async (args, send) => {
+        if (!hasClaimed && args.includes('is_change')) {
+          hasClaimed = args.includes('"claim"')
+          const expires = hasClaimed && ending === 'expired' ? 1 : end
+          await schema.sql(`update @.items set revision = txid_current(), expires = ${expires}`)
+        }
+        return send()
+      }
+      const change = (old = 5): number => {
+        if (hasClaimed && ending === 'throws') throw new Error('own')
+        return hasClaimed ? old : old + 1
+      }
+      t.equal(await store.update('k', change, end).catch(String), ending === 'throws' ? 'Error: own' : 5)
+      t.strictSame(await schema.sql('select claim from @.items'), [{ claim: null }], ending)
+      t.same(await store.getWithExpiry('k'), [5, end])
+    }
+  })
 
   await t.test('the reservation of a dead process ends', async (t) => {
     const { engine } = await new TestSchema(server.url).open(t)
