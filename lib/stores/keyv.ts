@@ -1,3 +1,8 @@
+import { describe } from '../common/arguments.js'
+import { encodeValue } from '../common/codec/values.js'
+import { codeOf } from '../common/thrown.js'
+import { reportToAll } from '../common/warnings.js'
+import { valueBytesMax } from '../queue/stores/limits.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
 
@@ -9,7 +14,7 @@ export interface KeyvStore {
   namespace?: string | undefined
   /** The value as Keyv has serialized it. */
   get<V>(key: string): Promise<V | undefined>
-  /** Stores a value for `ttl` milliseconds; by default for ever. */
+  /** Stores a value for `ttl` milliseconds; by default for ever. A value over 1 MiB deletes the key, and rejects. */
   set(key: string, value: unknown, ttl?: number): Promise<boolean>
   /** Whether the key has a value. */
   has(key: string): Promise<boolean>
@@ -68,7 +73,14 @@ class KeyvAdapter implements KeyvStore {
   }
 
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    await this.#store.set(this.#prefix + key, value, typeof ttl === 'number' ? Date.now() + ttl : undefined)
+    try {
+      // A deletion after the store's own rejection would come too late: it could remove the next value of the key.
+      encodeValue(value, valueBytesMax)
+    } catch (error) {
+      if (codeOf(error) === 'ERR_TOO_LARGE') await this.#dropOutdated(key)
+      throw error
+    }
+    await this.#store.set(this.#prefix + key, value, expiryOf(ttl))
     return true
   }
 
@@ -89,17 +101,20 @@ class KeyvAdapter implements KeyvStore {
   }
 
   async setMany(entries: readonly { key: string; value: unknown; ttl?: number }[]): Promise<boolean[]> {
-    return Promise.all(entries.map(({ key, value, ttl }) => this.set(key, value, ttl)))
+    const writes = entries.map(({ key, value, ttl }) => this.set(key, value, ttl))
+    // The next read in any process must see the other entries, also if one is refused.
+    await Promise.allSettled(writes)
+    return Promise.all(writes)
   }
 
   async hasMany(keys: readonly string[]): Promise<boolean[]> {
     return Promise.all(keys.map((key) => this.has(key)))
   }
 
-  /** Keyv 6 wants a result for each key, and Keyv 5 one for all. */
+  /** Keyv 6 wants a result for each key, and Keyv 5 one for all: whether any had a value, as on Redis. */
   async deleteMany(keys: readonly string[]): Promise<boolean[] | boolean> {
     const results = await Promise.all(keys.map((key) => this.delete(key)))
-    return this.#isKeyv6 ? results : results.every(Boolean)
+    return this.#isKeyv6 ? results : results.some(Boolean)
   }
 
   async *iterator(): AsyncGenerator<[string, unknown]> {
@@ -118,4 +133,22 @@ class KeyvAdapter implements KeyvStore {
   on(): this {
     return this
   }
+
+  /** Keyv hides a rejection by default, so the cache would go on serving the old value in silence. */
+  async #dropOutdated(key: string): Promise<void> {
+    reportToAll({
+      code: 'ERR_TOO_LARGE',
+      subject: `large value in ${this.#store.name}`,
+      cause: `a value for the cache ${describe(this.#store.name)} has more than 1 MiB, so its key is deleted`,
+      detail: describe(key),
+      remedy: 'split or compress the value',
+    })
+    await this.delete(key)
+  }
+}
+
+/** A `ttl` from an environment variable can be a string, or NaN for none. Redis accepts both. */
+function expiryOf(ttl: unknown): number | undefined {
+  const ttlMs = typeof ttl === 'string' ? Number(ttl) || undefined : ttl
+  return typeof ttlMs === 'number' && !Number.isNaN(ttlMs) ? Date.now() + ttlMs : undefined
 }

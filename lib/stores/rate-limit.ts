@@ -1,4 +1,7 @@
 import { createHash } from 'node:crypto'
+import { describe } from '../common/arguments.js'
+import { messageOf } from '../common/thrown.js'
+import { reportToAll } from '../common/warnings.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
 
@@ -20,7 +23,7 @@ export interface RateLimitStore {
   get(key: string): Promise<RateLimitCount | undefined>
   /** Counts a request. The first one begins the window. */
   increment(key: string): Promise<RateLimitCount>
-  /** Takes a request back. */
+  /** Takes a request back. If the store fails, the request stays counted, with a warning. */
   decrement(key: string): Promise<void>
   /** Forgets a client. */
   resetKey(key: string): Promise<void>
@@ -42,7 +45,8 @@ export function rateLimitStore(store: Store): RateLimitStore {
   let windowMs = 60_000
   return {
     prefix: `${counts.name}:`,
-    init: (options) => void (windowMs = options.windowMs),
+    // A window from an environment variable is a string, which rate-limit-redis accepts.
+    init: (options: { windowMs: unknown }) => void (windowMs = Number(options.windowMs)),
     get: async (key) => ifCurrent(await counts.get(keyOf(key))),
     increment: (key) => {
       const windowEnd = (): number => Math.min(Date.now() + windowMs, dateMax)
@@ -53,7 +57,17 @@ export function rateLimitStore(store: Store): RateLimitStore {
       return counts.update(keyOf(key), count, windowEnd() + lingerMs)
     },
     decrement: async (key) => {
-      await counts.update(keyOf(key), (old) => old && { ...old, totalHits: Math.max(0, old.totalHits - 1) })
+      try {
+        await counts.update(keyOf(key), (old) => old && { ...old, totalHits: Math.max(0, old.totalHits - 1) })
+      } catch (error) {
+        // express-rate-limit 7 leaves a rejection unhandled, which ends the process.
+        reportToAll({
+          code: 'ERR_QUEUE',
+          subject: `decrement in ${counts.name}`,
+          cause: `the rate limit ${describe(counts.name)} could not take a request back, so it may stay counted`,
+          detail: messageOf(error),
+        })
+      }
     },
     resetKey: async (key) => void (await counts.delete(keyOf(key))),
     resetAll: () => counts.clear(),

@@ -2,6 +2,7 @@ import { Keyv } from 'keyv'
 import t from 'tap'
 import { keyvStore } from '../../lib/stores/index.js'
 import { openQueue } from '../../lib/work/index.js'
+import { warningsOf } from '../fixtures/warnings.js'
 import { times } from '../queue/fixtures/store-contract.js'
 
 t.test('namespaces share a store, and each lists and clears only its own keys', async (t) => {
@@ -16,7 +17,7 @@ t.test('namespaces share a store, and each lists and clears only its own keys', 
     listed,
     entries.map(({ key, value }) => [key, value]),
   )
-  t.same([await first.delete(['k100', 'k101']), await first.delete(['k101'])], [true, false])
+  t.same([await first.delete(['k100', 'k101', 'missing']), await first.delete(['k101'])], [true, false])
   await first.clear()
   t.same(await Promise.all(caches.map((cache) => cache.get('k102'))), [undefined, 2, 2])
 })
@@ -26,4 +27,15 @@ t.test('the adapter refuses what is no store', async (t) => {
   for (const given of [queue, new Map(), 'name', undefined]) {
     t.throws(() => keyvStore(given as never), { code: 'ERR_OPTION', message: /queue\.store\(name\)/ })
   }
+})
+
+t.test('a value that is too large deletes the old one, but not the next', async (t) => {
+  await using queue = await openQueue('memory:')
+  const adapter = keyvStore(queue.store('s'))
+  const refused = () => t.rejects(adapter.set('k', 'ü'.repeat(600_000)), { code: 'ERR_TOO_LARGE' })
+  await adapter.set('k', 'old')
+  t.match(await warningsOf(refused), [/"s" has more than 1 MiB/])
+  t.equal(await adapter.get('k'), undefined)
+  await Promise.all([refused(), adapter.set('k', 'next')])
+  t.equal(await adapter.get('k'), 'next')
 })

@@ -2,6 +2,7 @@ import { MemoryStore } from 'express-rate-limit'
 import t from 'tap'
 import { rateLimitStore } from '../../lib/stores/index.js'
 import { openQueue } from '../../lib/work/index.js'
+import { warningsOf } from '../fixtures/warnings.js'
 
 t.test('the store answers as the MemoryStore does, for any key and a window of 30 days', async (t) => {
   await using queue = await openQueue('memory:')
@@ -30,4 +31,13 @@ t.test('requests do not extend a window, and the next one begins at one', async 
   await counts.set('anna', { totalHits: 5, resetTime: new Date() })
   t.equal(await store.get('anna'), undefined)
   t.equal((await store.increment('anna')).totalHits, 1)
+})
+
+t.test('a decrement warns in an outage, where an increment rejects', async (t) => {
+  await using queue = await openQueue('memory:')
+  const store = rateLimitStore(queue.store('s'))
+  queue.setFaults({ isAway: true })
+  t.match(await warningsOf(() => store.decrement('anna')), [/"s" could not take a request back/])
+  await t.rejects(store.increment('anna'), { code: 'ERR_QUEUE' })
+  queue.setFaults({})
 })
