@@ -57,6 +57,7 @@ t.test('this file runs every example', async (t) => {
     'chat.js',
     'counter.js',
     'cron.js',
+    'flexible', // runs in test/package/redis, which installs its package
     'nest',
     'notes',
     'online.js',
