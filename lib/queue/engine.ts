@@ -499,6 +499,8 @@ export interface Engine extends Capabilities {
   dropBlob(id: string): Promise<void>
   /** Membership reports a peer as dead: returns the jobs it held to the queue, once its process is certainly gone. */
   lost(peer: string): void
+  /** The queue begins to close. Only for an engine whose operations wait for a server that restarts. */
+  endOutageWaits?(): Promise<void>
   /** Returns all held jobs to the queue, and releases the engine's resources. */
   close(): Promise<void>
 }
