@@ -2,7 +2,7 @@ import { offAbort, onAbort } from '../common/async/abort.js'
 import { outsideRequest } from '../common/async/context.js'
 import { describe, refuse } from '../common/arguments.js'
 import { keepAlive, keepingAlive } from '../common/async/timers.js'
-import { deferred, settledWithin } from '../common/async/wait.js'
+import { deferred, settledWithin, within } from '../common/async/wait.js'
 import { afterLong, type Clock } from '../common/time/clock.js'
 import { checkSignal, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
@@ -75,7 +75,8 @@ export class Locks {
     this.#uses.set(abort, ended.promise)
     try {
       held.signal.throwIfAborted()
-      const lock = await this.#acquire(name, wait, waitMs, (why) => abort(new TelepathineError('ERR_QUEUE', why)))
+      const acquired = this.#acquire(name, wait, waitMs, (why) => abort(new TelepathineError('ERR_QUEUE', why)))
+      const lock = await (this.#engine.endOutageWaits === undefined ? acquired : this.#until(held.signal, acquired))
       try {
         held.signal.throwIfAborted()
         if (lock === undefined) {
@@ -99,6 +100,13 @@ export class Locks {
     for (const [abort] of uses) abort(new TelepathineError('ERR_QUEUE', why))
     const ends = uses.map(([, ended]) => ended)
     if (ends.length > 0) await settledWithin(keepingAlive(this.#clock), endMs, ends)
+  }
+
+  /** An engine always completes the first try, which may wait for the server. An aborted caller does not wait for it. */
+  async #until(signal: AbortSignal, acquired: Promise<EngineLock | undefined>): Promise<EngineLock | undefined> {
+    const lock = await within(this.#clock, Infinity, acquired, signal)
+    if (lock === undefined) acquired.then((late) => late?.release()).catch(() => undefined)
+    return lock
   }
 
   async #acquire(

@@ -168,6 +168,7 @@ export class Queue {
    */
   async close(): Promise<void> {
     try {
+      this.engine.endOutageWaits?.().catch(() => undefined)
       await this.locks.end('the queue was closed')
       if (!this.#keyLines.isIdle) await this.#keyLines.end()
       await this.engine.close()

@@ -1,3 +1,4 @@
+import { factsOf, unsent } from '../failures.js'
 import { rowsMax, sentBytesMax } from './sql/define.js'
 
 /** Approximate size of the JSON around the bytes of an item. */
@@ -52,9 +53,17 @@ export class Calls<Item, Result> {
     this.#waiting.unshift(...calls)
   }
 
-  /** Rejects the calls of a failed statement, and the waiting calls, which would otherwise sit out another timeout. */
+  /**
+   * Rejects the calls of a failed statement, and the waiting calls, which would otherwise sit out another timeout.
+   * After a transient failure, the calls that were not sent stay.
+   */
   fail(taken: readonly Call<Item, Result>[], error: unknown): void {
-    for (const { reject } of [...taken, ...this.#waiting.splice(0)]) reject(error)
+    const { isUnsent, isTransient } = factsOf(error)
+    if (isUnsent && isTransient) return this.putBack(taken)
+    for (const { reject } of taken) reject(error)
+    if (isTransient) return
+    const forWaiting = unsent(error)
+    for (const { reject } of this.#waiting.splice(0)) reject(forWaiting)
   }
 }
 

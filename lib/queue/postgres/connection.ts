@@ -3,7 +3,7 @@ import type { Pool, PoolClient } from 'pg'
 import { aliveTimers } from '../../common/async/timers.js'
 import { within } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
-import { messageOf } from '../../common/thrown.js'
+import { codeOf, messageOf } from '../../common/thrown.js'
 import { watchStandby } from './standby.js'
 
 /** Time limit of a statement. It also limits opening a connection, unless the pool sets its own limit. */
@@ -25,6 +25,7 @@ export class Connection {
   readonly #broke: () => void
   readonly #checkStandby: () => void
   #isOver = false
+  #isBroken = false
 
   /**
    * @param mark a comment that begins each statement
@@ -48,7 +49,10 @@ export class Connection {
   private constructor(client: PoolClient, mark: string, broke: (connection: Connection) => void) {
     this.#client = client
     this.#mark = mark
-    this.#broke = () => broke(this)
+    this.#broke = () => {
+      this.#isBroken = true
+      broke(this)
+    }
     client.on('error', this.#broke)
     this.#checkStandby = watchStandby(client)
   }
@@ -69,6 +73,11 @@ export class Connection {
     this.#checkStandby()
     // a text with several statements has a result for each
     return [results].flat().at(-1)?.rows ?? []
+  }
+
+  /** Whether a statement has failed because the connection ended. A server or pooler reports that before it hangs up. */
+  isLostBy(error: unknown): boolean {
+    return this.#isBroken || /^(57P|08)/.test(String(codeOf(error)))
   }
 
   /** Returns the client to its pool. */
@@ -95,6 +104,15 @@ export class Connection {
 export function connectMsOf(options: Pick<Pool['options'], 'connectionString' | 'connectionTimeoutMillis'>): number {
   const seconds = /[?&]connect_timeout=(\d+)/.exec(options.connectionString ?? '')?.[1]
   return Number(options.connectionTimeoutMillis) || Number(seconds) * 1_000 || statementMs
+}
+
+/**
+ * Whether PgBouncer has refused a statement because it has no server. Only the text shows that: the code is the same
+ * for a server that is lost within the statement.
+ */
+export function isRefusedByPooler(error: unknown): boolean {
+  const refusal = /^(pgbouncer cannot connect to server|server login has been failing|query_wait_timeout)/
+  return codeOf(error) === '08P01' && refusal.test(messageOf(error))
 }
 
 /** The error of a failed statement. A host with several addresses fails with an error for each, and no message. */

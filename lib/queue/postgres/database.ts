@@ -1,5 +1,6 @@
 import { createDebug } from '../../common/debug.js'
 import { codeOf } from '../../common/thrown.js'
+import { asRead } from '../failures.js'
 import { type Query, statementMs } from './connection.js'
 import type { Lane } from './lane.js'
 import { renewal } from './sql/leasing.js'
@@ -16,6 +17,9 @@ const deadlock = '40P01'
 const serializationFailure = '40001'
 /** The idle timeout releases the row locks of a process that stalls before its commit. */
 const begin = `begin isolation level read committed; set local idle_in_transaction_session_timeout = ${statementMs}`
+
+/** The functions that change nothing for users. `empty_inbox` only moves jobs that are stored already. */
+const reads = new Set('blob depths empty_inbox has list peers place read read_group record_changes rules'.split(' '))
 
 /** The row that ends a page if another page follows. It holds the arguments of the next call. */
 interface NextPage {
@@ -50,7 +54,8 @@ export class Database {
 
   /** Runs a query that locks no row, so it needs no function, and works in each version. `@` stands for the schema. */
   select(kind: string, text: string): ReturnType<Query> {
-    return this.#lane.use(kind, statementMs, ({ query }) => query(text.replaceAll('@', this.#installed.schema)))
+    const statement = text.replaceAll('@', this.#installed.schema)
+    return asRead(() => this.#lane.use(kind, statementMs, ({ query }) => query(statement)))
   }
 
   /** Resolves to the rows of a function. */
@@ -87,7 +92,9 @@ export class Database {
       }
     }
     const sendingMs = (json.length + (payload?.length ?? 0)) / bytesPerMs
-    return JSON.parse(await this.#lane.use(name, limitMs + sendingMs, ({ query }) => run(query))) as Row[]
+    // A step is put together anew for each try, so that a consumer or a lock can end during an outage.
+    const send = () => this.#lane.use(name, limitMs + sendingMs, ({ query }) => run(query), name === 'step')
+    return JSON.parse(await (reads.has(name) ? asRead(send) : send())) as Row[]
   }
 
   /** The schema of release 1.2.0 has no procedure that sets the isolation, and no function that only renews. */

@@ -1,6 +1,7 @@
 import { aliveTimers } from '../../common/async/timers.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { DedupedJob } from '../engine.js'
+import { factsOf, unsent } from '../failures.js'
 import type { Call } from './calls.js'
 import { sentBytesMax } from './sql/define.js'
 import type { StepPart, Steps } from './steps.js'
@@ -21,6 +22,13 @@ interface IdCalls {
   readonly id: string
   readonly calls: Omit<Call<DedupedJob, string>, 'bytes'>[]
   pauseMs: number
+}
+
+/** The first `count` calls of an id, as one job of a step. */
+interface SentCalls {
+  readonly waiting: IdCalls
+  readonly count: number
+  readonly job: DedupedJob
 }
 
 /** The pause before retrying a job that another transaction has locked. `count` is the number of locked jobs. */
@@ -45,6 +53,7 @@ export class Deduping implements StepPart {
   readonly #due = new Set<IdCalls>()
   /** The locked ids, with functions that cancel their timers. */
   readonly #paused = new Map<IdCalls, () => void>()
+  #sent: readonly SentCalls[] = []
 
   constructor(steps: Steps) {
     this.#steps = steps
@@ -64,7 +73,8 @@ export class Deduping implements StepPart {
   }
 
   contribute(args: StepArguments): (events: StepEvents) => void {
-    const sent: { readonly waiting: IdCalls; readonly count: number; readonly job: DedupedJob }[] = []
+    const sent: SentCalls[] = []
+    this.#sent = sent
     let bytes = 0
     for (const waiting of this.#due) {
       const merged = merge(waiting.calls)
@@ -75,25 +85,33 @@ export class Deduping implements StepPart {
     if (sent.length > 0) args.deduped = sent.map(({ job }) => dedupedArgument(job))
     return ({ deduped = [] }) => {
       for (const [at, token] of deduped) {
-        const { waiting, count } = sent[at] as (typeof sent)[number]
+        const { waiting, count } = sent[at] as SentCalls
         this.#due.delete(waiting)
         if (token === null) this.#pause(waiting)
-        else this.#resolve(waiting, count, token)
+        else for (const { resolve } of this.#remove(waiting, count)) resolve(token)
       }
     }
   }
 
   failed(error: unknown): void {
+    const { isUnsent, isTransient } = factsOf(error)
+    for (const { waiting, count } of isUnsent ? [] : this.#sent) {
+      this.#due.delete(waiting)
+      for (const { reject } of this.#remove(waiting, count)) reject(error)
+    }
+    if (isTransient) return
+    const forWaiting = unsent(error)
     for (const cancelTimer of this.#paused.values()) cancelTimer()
-    for (const { calls } of this.#byId.values()) for (const { reject } of calls) reject(error)
+    for (const { calls } of this.#byId.values()) for (const { reject } of calls) reject(forWaiting)
     for (const each of [this.#byId, this.#due, this.#paused]) each.clear()
   }
 
-  #resolve(waiting: IdCalls, count: number, token: string): void {
-    for (const { resolve } of waiting.calls.splice(0, count)) resolve(token)
+  #remove(waiting: IdCalls, count: number): IdCalls['calls'] {
+    const removed = waiting.calls.splice(0, count)
     waiting.pauseMs = 0
     if (waiting.calls.length > 0) this.#due.add(waiting)
     else this.#byId.delete(waiting.id)
+    return removed
   }
 
   #pause(waiting: IdCalls): void {

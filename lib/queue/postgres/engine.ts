@@ -40,6 +40,7 @@ import type {
   RuleChange,
   Rules,
 } from '../engine.js'
+import { unsent } from '../failures.js'
 import { isSuccess } from '../predecessors.js'
 import { startWatch } from '../watch.js'
 import { Additions } from './additions.js'
@@ -132,6 +133,8 @@ export class PostgresEngine implements Engine {
         throw error
       })
       engine.#steps.start()
+      // The lane of the leases never waits: a lease has its own retries, and counts its time from the sending.
+      lane.waitsInOutages = true
       return engine
     } catch (error) {
       await seats.close()
@@ -270,11 +273,16 @@ export class PostgresEngine implements Engine {
     // a peer that is only silent may be blocked: it keeps its jobs until its port refuses or its lease ends
   }
 
+  async endOutageWaits(): Promise<void> {
+    this.#lane.waitsInOutages = false
+  }
+
   close(): Promise<void> {
     return (this.#closed ??= this.#close())
   }
 
   async #close(): Promise<void> {
+    void this.endOutageWaits()
     this.#consumers.stopAll()
     this.#locks.close(closedError())
     await Promise.all([this.#steps.close(closedError()), settledWithin(aliveTimers, statementMs, [...this.#calls])])
@@ -445,5 +453,5 @@ export class PostgresEngine implements Engine {
 }
 
 function closedError(): TelepathineError {
-  return new TelepathineError('ERR_QUEUE', 'the queue was closed')
+  return unsent(new TelepathineError('ERR_QUEUE', 'the queue was closed'))
 }

@@ -33,9 +33,11 @@ export function batchedInTurns<Item, Result>(
         if (!calls.isEmpty) groups.set(group, calls)
       }
     } catch (error) {
-      for (const { calls, taken } of parts) calls.putBack(taken)
-      for (const calls of groups.values()) calls.fail([], error)
-      groups.clear()
+      const sent = new Map(parts.map(({ group, taken }) => [group, taken]))
+      for (const [group, calls] of groups) {
+        calls.fail(sent.get(group) ?? [], error)
+        if (calls.isEmpty) groups.delete(group)
+      }
     }
   }
   const runAll = async (): Promise<void> => {

@@ -1,16 +1,33 @@
-import { type Deferred, deferred } from '../../common/async/wait.js'
+import { aliveTimers } from '../../common/async/timers.js'
+import { type Deferred, deferred, sleep } from '../../common/async/wait.js'
+import { factsOf, unsent, withFacts } from '../failures.js'
 import { type Connection, queueError } from './connection.js'
-import { DroppedError, type Seat } from './seats.js'
+import { DisconnectedError, DroppedError, type Seat } from './seats.js'
 
 /** After a failure that took this long, waiting statements fail too, instead of each timing out in turn. */
 const slowFailureMs = 1_000
+/** Pause before each try to connect, while statements wait for the server. */
+const reconnectMs = 50
+/** The last try to connect has this long, so that its error shows the real cause. */
+const lastTryMs = 250
 
-/** The statements that take turns on one seat. Every failure is `ERR_QUEUE`. */
+type Act<T> = (connection: Connection) => Promise<T>
+
+/**
+ * The statements that take turns on one seat. Every failure is `ERR_QUEUE`, with the facts of `../failures.ts`.
+ *
+ * An outage lasts from a lost connection to the server's next answer. Its failures are transient until it has outlasted
+ * the seat's time to connect.
+ */
 export class Lane {
+  /** Without this, no failure is transient. */
+  waitsInOutages = false
   readonly #seat: Seat
   /** Statements that wait for the connection, by kind. Bounded by what the callers request at a time. */
   readonly #waiting = new Map<string, Deferred<void>[]>()
   #isBusy = false
+  /** When the present outage began, on the monotonic clock. */
+  #outageAt: number | undefined
 
   constructor(seat: Seat) {
     this.#seat = seat
@@ -19,32 +36,70 @@ export class Lane {
   /**
    * Lends the connection. The time limit begins with the caller's turn, so a burst of calls is only slow. The kinds
    * take turns, so a burst of one kind does not hold up the others.
+   *
+   * @param triesOnce by default, an unsent statement stays the first of its kind after a transient failure
    */
-  async use<T>(kind: string, limitMs: number, act: (connection: Connection) => Promise<T>): Promise<T> {
-    if (this.#isBusy) {
-      const turn = deferred()
-      const line = this.#waiting.get(kind) ?? []
-      line.push(turn)
-      this.#waiting.set(kind, line)
-      await turn.promise
+  async use<T>(kind: string, limitMs: number, act: Act<T>, triesOnce = false): Promise<T> {
+    for (let turn = this.#isBusy ? this.#lineUp(kind, 'push') : undefined; ;) {
+      if (turn !== undefined) await turn
+      this.#isBusy = true
+      try {
+        return await this.#try(kind, limitMs, act)
+      } catch (error) {
+        const { isUnsent, isTransient } = factsOf(error)
+        if (triesOnce || !isUnsent || !isTransient) throw error
+        turn = this.#lineUp(kind, 'unshift')
+      } finally {
+        this.#passOn()
+      }
     }
-    this.#isBusy = true
+  }
+
+  /** How much longer statements wait for the server. */
+  get #waitMs(): number {
+    if (this.#outageAt === undefined || !this.waitsInOutages) return 0
+    return this.#outageAt + this.#seat.connectMs - performance.now()
+  }
+
+  async #try<T>(kind: string, limitMs: number, act: Act<T>): Promise<T> {
+    const waitMs = this.#waitMs
+    if (waitMs > 0) await sleep(aliveTimers, reconnectMs)
     const beganAt = performance.now()
     try {
-      return await this.#seat.use(limitMs, act)
+      const result = await this.#seat.use(limitMs, act, waitMs > 0 ? Math.max(waitMs, lastTryMs) : undefined)
+      this.#outageAt = undefined
+      return result
     } catch (cause) {
-      const error = queueError(cause)
-      if (performance.now() - beganAt > slowFailureMs && !(cause instanceof DroppedError)) {
-        // An error from the server, such as a lock timeout, fails only waiting statements of the same kind.
-        for (const failed of isFromServer(cause) ? [kind] : this.#waiting.keys()) {
-          for (const { reject } of this.#waiting.get(failed) ?? []) reject(error)
-          this.#waiting.delete(failed)
-        }
-      }
-      throw error
-    } finally {
-      this.#passOn()
+      throw this.#failed(kind, cause, beganAt)
     }
+  }
+
+  /** Returns the error for a failed statement, and rejects the waiting statements that would fail in the same way. */
+  #failed(kind: string, cause: unknown, beganAt: number): Error {
+    const isDisconnected = cause instanceof DisconnectedError
+    const isUnsent = isDisconnected && cause.isUnsent
+    if (isFromServer(cause)) this.#outageAt = undefined
+    else if (isDisconnected) this.#outageAt ??= isUnsent ? beganAt : performance.now()
+    const isTransient = isDisconnected && this.#waitMs > 0
+    const error = withFacts(queueError(isDisconnected ? cause.cause : cause), { isUnsent, isTransient })
+    if (isTransient || cause instanceof DroppedError) return error
+    if (isUnsent || performance.now() - beganAt > slowFailureMs) {
+      const forWaiting = unsent(error)
+      // An error from the server, such as a lock timeout, fails only waiting statements of the same kind.
+      for (const failed of isFromServer(cause) ? [kind] : this.#waiting.keys()) {
+        for (const { reject } of this.#waiting.get(failed) ?? []) reject(forWaiting)
+        this.#waiting.delete(failed)
+      }
+    }
+    return error
+  }
+
+  #lineUp(kind: string, how: 'push' | 'unshift'): Promise<void> {
+    const turn = deferred()
+    const line = this.#waiting.get(kind) ?? []
+    line[how](turn)
+    this.#waiting.set(kind, line)
+    return turn.promise
   }
 
   #passOn(): void {

@@ -1,6 +1,7 @@
 import { type Deferred, deferred } from '../../common/async/wait.js'
 import { systemClock } from '../../common/time/clock.js'
 import type { EngineLock, LockRequest } from '../engine.js'
+import { factsOf, unsent } from '../failures.js'
 import { firstOf } from './calls.js'
 import type { Lease } from './lease.js'
 import { lookMs, type StepPart, type Steps } from './steps.js'
@@ -129,11 +130,20 @@ export class Locks implements StepPart {
     }
   }
 
-  /** A request that is in line keeps waiting, as the database may come back in time. */
+  /**
+   * A request that is in line keeps waiting, as the database may come back in time. Any other counts as not sent,
+   * because the next look removes it from the database.
+   */
   failed(error: unknown): void {
-    this.#failure = error
-    for (const waiter of this.#waiters.values())
-      if (!waiter.isTried && this.#leaveLine(waiter)) waiter.granted.reject(error)
+    this.#failure = unsent(error)
+    const { isTransient } = factsOf(error)
+    // The next look wakes the requests in line. The others line up again in the order of their calls.
+    this.#toTry.clear()
+    for (const waiter of this.#waiters.values()) {
+      if (waiter.isTried) continue
+      if (isTransient) this.#toTry.add(waiter)
+      else if (this.#leaveLine(waiter)) waiter.granted.reject(this.#failure)
+    }
     for (const { resolve } of [...this.#sentEnded, ...this.#ended.values()]) resolve()
     this.#ended.clear()
   }
@@ -154,7 +164,8 @@ export class Locks implements StepPart {
         this.#steps.request()
       },
       (error: unknown) => {
-        for (const waiter of waiters()) if (!waiter.isTried && this.#leaveLine(waiter)) waiter.granted.reject(error)
+        for (const waiter of waiters())
+          if (!waiter.isTried && this.#leaveLine(waiter)) waiter.granted.reject(unsent(error))
       },
     )
   }

@@ -1,4 +1,5 @@
 import type { OutcomeListener } from '../engine.js'
+import { unsent } from '../failures.js'
 import { type Call, Calls } from './calls.js'
 import type { StepPart, Steps } from './steps.js'
 import { bytesOf, type Hex, type StepArguments, type StepEvents } from './wire.js'
@@ -73,7 +74,7 @@ export class Outcomes implements StepPart {
   }
 
   failed(error: unknown): void {
-    this.#reads.fail(this.#sent, error)
+    this.#reads.fail(this.#sent, unsent(error))
   }
 
   #report(token: string, outcome: Hex | null | undefined): void {

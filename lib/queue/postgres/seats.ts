@@ -11,7 +11,14 @@ import { aliveTimers } from '../../common/async/timers.js'
 import { deferred, settledWithin, sleep, within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { codeOf } from '../../common/thrown.js'
-import { Connection, connectMsOf, insufficientPrivilege, type Query, statementMs } from './connection.js'
+import {
+  Connection,
+  connectMsOf,
+  insufficientPrivilege,
+  isRefusedByPooler,
+  type Query,
+  statementMs,
+} from './connection.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -42,6 +49,16 @@ export interface Source {
 
 /** The failure of a statement whose connection has fallen silent, while the server answers on another. */
 export class DroppedError extends Error {}
+
+/** The failure of a statement that got no connection, or lost it. `cause` is the driver's error. */
+export class DisconnectedError extends Error {
+  readonly isUnsent: boolean
+
+  constructor(cause: unknown, isUnsent: boolean) {
+    super('no connection', { cause })
+    this.isUnsent = isUnsent
+  }
+}
 
 /** Runs a function once the spare is free. The function MUST seat or close its connection before it settles. */
 type WithSpare = (act: () => Promise<void>) => Promise<void>
@@ -90,14 +107,22 @@ export class Seat {
     this.#doubtMs = doubtAfterMs
   }
 
+  /** How long a statement waits for a connection. */
+  get connectMs(): number {
+    return Math.max(connectMsOf(this.#source.pool.options), statementMs)
+  }
+
   /** Any failure closes the connection: after a failover, only a new one finds the new primary. */
-  async use<T>(limitMs: number, act: (connection: Connection) => Promise<T>): Promise<T> {
+  async use<T>(limitMs: number, act: (connection: Connection) => Promise<T>, connectMs?: number): Promise<T> {
     this.#isInUse = true
     try {
-      const connection = this.#seated ?? (await this.#connect())
+      const connection =
+        this.#seated ??
+        (await this.#connect(connectMs).catch((error: unknown) => Promise.reject(new DisconnectedError(error, true))))
       return await inTime(limitMs, this.#watched(connection, act(connection))).catch((error: unknown) => {
+        const thrown = connection.isLostBy(error) ? new DisconnectedError(error, isRefusedByPooler(error)) : error
         void this.#abandon(connection)
-        throw error
+        throw thrown
       })
     } finally {
       this.#isInUse = false
@@ -110,14 +135,13 @@ export class Seat {
     this.#releaseUnused()
   }
 
-  async #connect(): Promise<Connection> {
-    const limitMs = Math.max(connectMsOf(this.#source.pool.options), statementMs)
+  async #connect(limitMs = this.connectMs): Promise<Connection> {
     const endsAt = performance.now() + limitMs
     while (this.#seated === undefined) {
       if (this.#isClosed) throw new Error('the queue was closed')
       const opened = (this.#opening ?? this.#open()).then(() => true)
       if (!(await within(aliveTimers, endsAt - performance.now(), opened))) {
-        throw new Error(`connection timeout after ${limitMs} ms`)
+        throw new Error(`connection timeout after ${this.connectMs} ms`)
       }
     }
     return this.#seated

@@ -1,5 +1,6 @@
 import { createDebug } from '../../common/debug.js'
 import { systemClock } from '../../common/time/clock.js'
+import { factsOf } from '../failures.js'
 import type { Database } from './database.js'
 import type { Lease } from './lease.js'
 import { leaseMs } from './sql/define.js'
@@ -16,7 +17,7 @@ const againMs = 250
 export interface StepPart {
   /** Adds its work to a step. Returns the function that receives the step's events. */
   contribute(args: StepArguments, isLook: boolean): (events: StepEvents) => void
-  /** The last step has failed, and may have had its effect. */
+  /** The last step has failed, and may have had its effect. After a transient failure, unsent work MUST stay due. */
   failed(error: unknown): void
   /** Whether this part has work for another step. */
   readonly isDue: boolean
@@ -97,7 +98,7 @@ export class Steps {
     this.#running = undefined
   }
 
-  /** Runs one step, and resolves to whether it succeeded. */
+  /** Runs one step, and resolves to whether another may follow at once. */
   async #step(): Promise<boolean> {
     const { database, lease, keepMs } = this.#given
     const isLook = this.#isLookDue || lease.term === undefined
@@ -115,7 +116,7 @@ export class Steps {
       this.#isLookDue = true
       this.#lookIn(againMs)
       for (const part of this.parts) part.failed(error)
-      return false
+      return factsOf(error).isTransient
     }
     if (isLook) this.#heedLeases(events)
     this.#isSweepDue ||= events.unswept !== undefined

@@ -3,6 +3,7 @@ import { refuse } from '../../common/arguments.js'
 import { systemClock } from '../../common/time/clock.js'
 import { warnOnce } from '../../common/warnings.js'
 import type { Engine, EngineNotices, EngineTransactions } from '../engine.js'
+import { failAfterWrite } from '../failures.js'
 import { isPool } from './address.js'
 import { piecesOf } from './blobs.js'
 import { queueError } from './connection.js'
@@ -71,7 +72,7 @@ export function transactionsOf(engine: Engine, installed: Installed, notices: En
         // standby that confirms that later commit has the job too. A borrowed pool is only checked for warnings,
         // because the callers waiting here may hold all its connections.
         if (checkStandby !== undefined) checkStandby()
-        else await engine.putBlob(randomUUID(), new Uint8Array(1), true)
+        else await engine.putBlob(randomUUID(), new Uint8Array(1), true).catch(failAfterWrite)
         if (isBorrowed && !('on' in client)) {
           const cause = 'client hides a cancelled wait for a standby, so a failover can lose its jobs'
           warnOnce('standby of client', `${cause}: pass client only within a transaction`)

@@ -15,6 +15,7 @@ import type {
   OutcomeListener,
   QueueNotice,
 } from '../engine.js'
+import { unsent, withFacts } from '../failures.js'
 import {
   type CallbackMethods,
   Mailbox,
@@ -303,7 +304,7 @@ export class ThreadClient {
 
   #send<Result>(method: string, args: readonly unknown[]): Promise<Result> {
     return new Promise((resolve, reject) => {
-      if (this.#fault !== undefined) return reject(this.#fault)
+      if (this.#fault !== undefined) return reject(unsent(this.#fault))
       const serial = ++this.#serials
       // the thread keeps the process alive only while requests are pending
       if (this.#pending.size === 0) this.#worker.ref()
@@ -390,7 +391,7 @@ function addListener<T>(listeners: Set<T>, listener: T): () => void {
   return () => void listeners.delete(listener)
 }
 
-function decodeError({ code, message }: ThreadError): Error {
+function decodeError({ code, message, ...facts }: ThreadError): Error {
   if (code === 'ERR_MODULE_NOT_FOUND') return Object.assign(new Error(message), { code })
-  return new TelepathineError(code as ErrorCode, message)
+  return withFacts(new TelepathineError(code as ErrorCode, message), facts)
 }

@@ -3,6 +3,7 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
 import type { Delivery, Engine, EngineConsumer, EngineLock } from '../engine.js'
+import { factsOf } from '../failures.js'
 import {
   type CallbackMethods,
   Mailbox,
@@ -128,7 +129,7 @@ async function answer(answers: Record<string, Answer>, { serial, method, args }:
 function encodeError(error: unknown): ThreadError {
   const code = codeOf(error)
   const isKnown = error instanceof TelepathineError || code === 'ERR_MODULE_NOT_FOUND'
-  return { code: isKnown ? String(code) : 'ERR_QUEUE', message: messageOf(error) }
+  return { code: isKnown ? String(code) : 'ERR_QUEUE', message: messageOf(error), ...factsOf(error) }
 }
 
 try {

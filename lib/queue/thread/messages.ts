@@ -1,6 +1,7 @@
 /** Messages between a peer and the thread of its queue engine. */
 import type { MessagePort, Worker } from 'node:worker_threads'
 import type { Delivery, EngineSettings, QueueNotice } from '../engine.js'
+import type { FailureFacts } from '../failures.js'
 
 /** The `workerData` of the thread. */
 export type ThreadData =
@@ -43,7 +44,7 @@ export type ThreadReport =
   | { readonly kind: 'notice'; readonly notice: QueueNotice }
   | { readonly kind: 'lost'; readonly lock: number; readonly why: string }
 
-export interface ThreadError {
+export interface ThreadError extends Partial<FailureFacts> {
   /** An error code of the package, or `ERR_MODULE_NOT_FOUND`. */
   readonly code: string
   readonly message: string
