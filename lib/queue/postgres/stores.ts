@@ -3,6 +3,7 @@ import { aliveTimers } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { EngineStores, Item, ItemRange } from '../engine.js'
+import { asRead } from '../failures.js'
 import type { Functions } from './database.js'
 import { batchedInTurns } from './fair-calls.js'
 import { bytesOf, type Hex, type Installed, textOf, toHex } from './wire.js'
@@ -47,7 +48,7 @@ export function storesOf(functions: Functions, { schema, version, obstacle }: In
     return { keys: keys.map(textOf), next: next === null ? undefined : textOf(next) }
   }
   const get: EngineStores['get'] = async (store, key) =>
-    itemOf(await send(store, { store: toHex(store), key: toHex(key) }, key.length))
+    itemOf(await asRead(() => send(store, { store: toHex(store), key: toHex(key) }, key.length)))
 
   const change: EngineStores['change'] = async (store, key, { value, revision, claim }) => {
     const expires = value?.expiresAt === Infinity ? undefined : value?.expiresAt
@@ -68,7 +69,7 @@ export function storesOf(functions: Functions, { schema, version, obstacle }: In
   return {
     get,
     change,
-    keys: (range) => page(range, false),
+    keys: (range) => asRead(() => page(range, false)),
     clear: async (range) => (await page(range, true)).next,
   }
 }

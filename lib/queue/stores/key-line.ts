@@ -3,6 +3,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { codeOf } from '../../common/thrown.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { EngineStores, Item, ItemChange, ItemValue } from '../engine.js'
+import { factsOf, unsent } from '../failures.js'
 import type { RoundLimit } from './round-limit.js'
 
 /** Most operations, and most bytes, that share one commit. A larger batch would block the event loop. */
@@ -55,9 +56,11 @@ export class KeyLine {
   last: Promise<unknown> = Promise.resolve()
   readonly #parts: StoreParts
   readonly #key: string
-  readonly #waiting: Waiting[] = []
+  #waiting: Waiting[] = []
   /** How many of the waiting operations are in the present round. */
   #count = 0
+  /** How many of them are in the round's latest draft; undefined without a draft. */
+  #drafted: number | undefined
 
   /** @param ended called when no operation is left. The line accepts no operation afterwards. */
   constructor(parts: StoreParts, key: string, ended: () => void) {
@@ -76,6 +79,7 @@ export class KeyLine {
       const { operation } = this.#waiting[0] as Waiting
       const bytes = operation.kind === 'set' ? (operation.value?.bytes.length ?? 0) : 0
       this.#count = this.#waiting.length
+      this.#drafted = undefined
       try {
         const turn = limit.enter(bytes)
         if (turn !== undefined) await turn
@@ -87,7 +91,7 @@ export class KeyLine {
         await this.#round()
       } catch (error) {
         this.#fail(error)
-        if (codeOf(error) === 'ERR_QUEUE') limit.fail(error)
+        if (codeOf(error) === 'ERR_QUEUE' && !factsOf(error).isTransient) limit.fail(unsent(error))
       }
       limit.leave(bytes)
     }
@@ -152,8 +156,16 @@ export class KeyLine {
     return this.#parts.engine.change(this.#parts.store, this.#key, change)
   }
 
+  /** Only the writes of the draft were sent. After a transient failure, the other operations get another round. */
   #fail(error: unknown): void {
-    for (const { reject } of this.#waiting.splice(0, this.#count)) reject(error)
+    const [{ isTransient }, forUnsent] = [factsOf(error), unsent(error)]
+    const kept: Waiting[] = []
+    this.#waiting.splice(0, this.#count).forEach((waiting, at) => {
+      if (at < (this.#drafted ?? Infinity) && waiting.operation.kind !== 'get') waiting.reject(error)
+      else if (isTransient) kept.push(waiting)
+      else waiting.reject(forUnsent)
+    })
+    this.#waiting = kept.concat(this.#waiting)
   }
 
   #draft(found: ItemValue | undefined): Draft {
@@ -175,6 +187,7 @@ export class KeyLine {
       }
       if ((bytes += value?.bytes.length ?? 0) >= sharedBytesMax) break
     }
+    this.#drafted = outcomes.length
     return { value, outcomes }
   }
 

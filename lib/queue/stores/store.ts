@@ -5,6 +5,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { checkMoment } from '../../common/time/times.js'
 import { need } from '../capabilities.js'
 import type { EngineStores, ItemValue } from '../engine.js'
+import { failAfterWrite } from '../failures.js'
 import type { KeyLines } from './key-lines.js'
 
 const nameBytesMax = 200
@@ -111,9 +112,8 @@ export class Store<V = unknown> {
     checkText('prefix', prefix, 0, keyBytesMax)
     await this.#lines.track(async () => {
       await this.#lines.settled(this.name)
-      for (let from: string | undefined = prefix; from !== undefined;) {
-        from = await this.#engine.clear({ store: this.name, prefix, from })
-      }
+      const clearPage = (from: string) => this.#engine.clear({ store: this.name, prefix, from })
+      for (let from = await clearPage(prefix); from !== undefined;) from = await clearPage(from).catch(failAfterWrite)
     })
   }
 
