@@ -6,6 +6,7 @@ import type { JobStore } from './job-store.js'
 import type { OutcomeOptions, Settled } from '../types.js'
 import { TelepathineError } from '../../common/errors.js'
 import { checkToken, outcomeSettings } from '../options.js'
+import { withFacts } from '../../queue/failures.js'
 import { deferred } from '../../common/async/wait.js'
 
 /** Reads the outcomes of jobs, and waits for them. */
@@ -64,7 +65,9 @@ export class Outcomes {
       // the job has ended in time, so only the signal ends the reading of a large result
       return await new Promise((resolveResult, rejectResult) => {
         fail = rejectResult
-        this.#store.result(stored, token).then(resolveResult, rejectResult)
+        this.#store
+          .result(stored, token)
+          .then(resolveResult, (error) => rejectResult(withFacts(error, { isUnsent: false })))
       })
     } finally {
       isOver = true
