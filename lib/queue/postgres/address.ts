@@ -56,7 +56,10 @@ const otherOptions = [
   'application_name',
   'sslnegotiation',
   'enableChannelBinding',
+  'scramMaxIterations',
   'connectionTimeoutMillis',
+  'keepAlive',
+  'keepAliveInitialDelayMillis',
 ]
 
 /** What another thread needs to connect like a pool; undefined if that includes a function or a class. */

@@ -4,6 +4,7 @@ import { aliveTimers } from '../../common/async/timers.js'
 import { within } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
+import { delayMsMax } from '../../common/time/clock.js'
 import { watchStandby } from './standby.js'
 
 /** Time limit of a statement. It also limits opening a connection, unless the pool sets its own limit. */
@@ -12,6 +13,11 @@ export const statementMs = 5_000
 const closingMs = 1_000
 
 export const insufficientPrivilege = '42501'
+
+/** Resolves to undefined if the role lacks a right. */
+export function ifAllowed<T>(answer: Promise<T>): Promise<T | undefined> {
+  return answer.catch((error: unknown) => (codeOf(error) === insufficientPrivilege ? undefined : Promise.reject(error)))
+}
 
 const ignore = (): void => undefined
 
@@ -26,6 +32,7 @@ export class Connection {
   readonly #checkStandby: () => void
   #isOver = false
   #isBroken = false
+  #isAnswerDue = false
 
   /**
    * @param mark a comment that begins each statement
@@ -63,13 +70,20 @@ export class Connection {
   }
 
   get localAddress(): string | undefined {
+    return this.#socket?.localAddress
+  }
+
+  get #socket(): Partial<Socket> | undefined {
     const { connection } = this.#client as unknown as { readonly connection?: { readonly stream: Partial<Socket> } }
-    return connection?.stream.localAddress
+    return connection?.stream
   }
 
   readonly query: Query = async (text, values = []) => {
     if (this.#isOver) throw new Error('the connection was closed')
-    const results = await this.#client.query<string[]>({ text: this.#mark + text, values, rowMode: 'array' })
+    this.#isAnswerDue = true
+    const results = await this.#client
+      .query<string[]>({ text: this.#mark + text, values, rowMode: 'array' })
+      .finally(() => (this.#isAnswerDue = false))
     this.#checkStandby()
     // a text with several statements has a result for each
     return [results].flat().at(-1)?.rows ?? []
@@ -96,14 +110,23 @@ export class Connection {
     this.#isOver = true
     const ended = new Promise((resolve) => this.#client.once('end', resolve))
     this.#client.release(true)
+    // With `pipeline`, `pg` would keep the socket until the answer comes, which may be never.
+    if (this.#isAnswerDue) this.#socket?.destroy?.()
     await within(aliveTimers, closingMs, ended)
   }
 }
 
-/** The time that a connection has to open. `connect_timeout` in a URL is in seconds, as for `psql`. */
+/**
+ * The time that a connection has to open. `connect_timeout` and `PGCONNECT_TIMEOUT` are in seconds, as for libpq.
+ *
+ * 0 gives the default, because one connection that never opens would stop the queue for good. `pg` ignores the
+ * variable, so a low value is meant for other programs, and does not shorten the default.
+ */
 export function connectMsOf(options: Pick<Pool['options'], 'connectionString' | 'connectionTimeoutMillis'>): number {
   const seconds = /[?&]connect_timeout=(\d+)/.exec(options.connectionString ?? '')?.[1]
-  return Number(options.connectionTimeoutMillis) || Number(seconds) * 1_000 || statementMs
+  const defaultMs = Math.max(Number(process.env['PGCONNECT_TIMEOUT']) * 1_000 || 0, statementMs)
+  const given = [Number(options.connectionTimeoutMillis), Number(seconds) * 1_000]
+  return Math.min(given.find((ms) => ms > 0) ?? defaultMs, delayMsMax)
 }
 
 /**

@@ -57,7 +57,7 @@ import { Lease } from './lease.js'
 import { depthsOf, listsOf } from './lists.js'
 import { Locks } from './locks.js'
 import { Outcomes } from './outcomes.js'
-import { Seats, type Source } from './seats.js'
+import { hiddenViews, Seats, type Source } from './seats.js'
 import { setUp } from './setup.js'
 import { comparedMax } from './sql/define.js'
 import { Steps } from './steps.js'
@@ -127,7 +127,8 @@ export class PostgresEngine implements Engine {
     try {
       const lane = new Lane(seats.forWork)
       const [installed, isStrict] = await lane.use('setup', 2 * statementMs, ({ query }) => setUp(query, settings.name))
-      const engine = new PostgresEngine(seats, lane, { ...installed, isBorrowed }, isStrict, settings.keepMs)
+      const hidden = await lane.use('setup', statementMs, ({ query }) => hiddenViews(query, source))
+      const engine = new PostgresEngine(seats, lane, { ...installed, isBorrowed, hidden }, isStrict, settings.keepMs)
       await engine.#lease.renew().catch(async (error: unknown) => {
         await engine.#lease.close()
         throw error

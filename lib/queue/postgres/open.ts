@@ -22,6 +22,13 @@ export async function openPostgres(source: string | DatabasePool, settings: Engi
       `of 1.2.0: let its owner run the SQL that "telepathine sql ${settings.name}" prints, and restart`
     warnOnce(`upgrade ${installed.schema}`, message, 'ERR_QUEUE')
   }
+  if (installed.hidden?.length) {
+    const views = installed.hidden.join(', ')
+    const message =
+      `the queue's role may not read ${views}, so the server may keep connections that the queue has lost: ` +
+      `grant select on ${views} to that role`
+    warnOnce(`hidden ${views}`, message, 'ERR_QUEUE')
+  }
   notices.listen(({ orphans = [] }) =>
     orphans.forEach(({ service, token, unknown }) => warnOfUnknown(service, token, unknown)),
   )

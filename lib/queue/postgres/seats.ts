@@ -10,15 +10,7 @@ import type { Pool } from 'pg'
 import { aliveTimers } from '../../common/async/timers.js'
 import { deferred, settledWithin, sleep, within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
-import { codeOf } from '../../common/thrown.js'
-import {
-  Connection,
-  connectMsOf,
-  insufficientPrivilege,
-  isRefusedByPooler,
-  type Query,
-  statementMs,
-} from './connection.js'
+import { Connection, connectMsOf, ifAllowed, isRefusedByPooler, type Query, statementMs } from './connection.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -171,7 +163,7 @@ export class Seat {
   #open(inspect?: (query: Query) => Promise<void>): Promise<void> {
     const { pool, isBorrowed } = this.#source
     const prepare = async ({ query, pid }: Connection): Promise<void> => {
-      if (!isBorrowed) await query(limitSilence, [pid])
+      if (!isBorrowed) await ifAllowed(query(limitSilence, [pid]))
       await inspect?.(query)
       if (this.#seated === undefined && this.#abandoned.length > 0) await this.#endAbandoned(query)
     }
@@ -207,24 +199,22 @@ export class Seat {
 
   /** Whether the server is busy with a statement of this seat, or cannot say. */
   async #isWorking(query: Query): Promise<boolean> {
-    const rows = await query(`${asLogin} select '' where current_setting('track_activities') = 'off'
-      or exists(select ${this.#processes} and state = 'active' and wait_event_type is distinct from 'Client')`)
-    return rows.length > 0
+    const working = `${asLogin} select '' where current_setting('track_activities') = 'off'
+      or exists(select ${this.#processes} and state = 'active' and wait_event_type is distinct from 'Client')`
+    return (await ifAllowed(query(working)))?.length !== 0
   }
 
   /**
    * Terminates this seat's abandoned server processes, and waits until they are gone. An idle process is terminated
-   * only if its id matches, because behind a pooler it now serves other clients.
+   * only if its id matches, because behind a pooler it now serves other clients. A role that may not terminate them
+   * only waits, and a role that may not list them forgets them.
    */
   async #endAbandoned(query: Query): Promise<void> {
     const isAbandoned = `state <> 'idle' or pid in (${this.#abandoned.join()})`
     const end = `${asLogin} select pg_terminate_backend(pid)::text ${this.#processes} and (${isAbandoned})`
-    const orWait = (error: unknown): ReturnType<Query> => {
-      if (codeOf(error) !== insufficientPrivilege) throw error
-      log('%O', error)
-      return query(`select pid::text ${this.#processes} and state <> 'idle'`)
-    }
-    while ((await query(end).catch(orWait)).length > 0) await sleep(aliveTimers, endingMs)
+    const list = `select pid::text ${this.#processes} and state <> 'idle'`
+    const left = async () => (await ifAllowed(query(end))) ?? (await ifAllowed(query(list))) ?? []
+    while ((await left()).length > 0) await sleep(aliveTimers, endingMs)
     this.#abandoned = []
   }
 
@@ -235,6 +225,17 @@ export class Seat {
 
 /** Switches back to the login role, because a role set later cannot see the login role's server processes. */
 const asLogin = 'set local role none;'
+
+/** The views that the seats would use, but this role may not read. */
+export async function hiddenViews(query: Query, { isBorrowed }: Source): Promise<string[]> {
+  const hidden: string[] = []
+  const check = async (view: string, before = ''): Promise<void> => {
+    if ((await ifAllowed(query(`${before} select from pg_catalog.${view} limit 1`))) === undefined) hidden.push(view)
+  }
+  await check('pg_stat_activity', asLogin)
+  if (!isBorrowed) await check('pg_settings')
+  return hidden
+}
 
 async function inTime<T>(limitMs: number, answer: Promise<T>): Promise<T> {
   const boxed = await within(

@@ -1,7 +1,7 @@
 import { formatFault } from '../../common/disk/stored.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
-import { insufficientPrivilege, type Query } from './connection.js'
+import { ifAllowed, insufficientPrivilege, type Query } from './connection.js'
 import { schemaSql } from './schema.js'
 import { firstRows } from './sql/restoring.js'
 import { functionsVersion, type Installed, schemaOf } from './wire.js'
@@ -46,12 +46,12 @@ export async function setUp(query: Query, name: string): Promise<[Installed, isS
 
 /** The version of the newest installed functions that this release can call; 0 without a schema. */
 async function versionOf(query: Query, schema: string): Promise<number> {
-  // Reads the catalog, because `to_regproc` may answer from a cache that lacks the newest functions.
-  const rows = await query(
-    `select proname::text from pg_catalog.pg_proc join pg_catalog.pg_namespace it on it.oid = pronamespace
-    where nspname = $1 and proname ~ '^(step|call_[0-9]+)$'`,
-    [schema.slice(1, -1)],
-  )
+  const inCatalog = `select proname::text from pg_catalog.pg_proc join pg_catalog.pg_namespace it on it.oid = pronamespace
+    where nspname = $1 and proname ~ '^(step|call_[0-9]+)$'`
+  const byName = `select name from (select 'step' union select 'call_' || generate_series(2, ${functionsVersion})) it(name)
+    where to_regproc($1 || '.' || name) is not null`
+  // Prefers the catalog, because `to_regproc` may answer from a cache that lacks the newest functions.
+  const rows = (await ifAllowed(query(inCatalog, [schema.slice(1, -1)]))) ?? (await query(byName, [schema]))
   const versions = rows.map(([name]) => (name === 'step' ? 1 : Number(name?.slice('call_'.length))))
   return Math.max(0, ...versions.filter((version) => version <= functionsVersion))
 }

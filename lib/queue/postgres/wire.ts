@@ -21,6 +21,8 @@ export interface Installed {
   readonly obstacle?: string
   /** Whether the queue borrows its connections from the user's pool. */
   readonly isBorrowed?: boolean
+  /** The views of the catalog that the role may not read. */
+  readonly hidden?: readonly string[]
   /** Identifies the database; see `place` in `sql/adding.ts`. */
   readonly place?: string | undefined
 }
