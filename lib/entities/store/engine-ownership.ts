@@ -132,7 +132,7 @@ export class EngineOwnership implements Ownership {
     const free = encodeOwner({ token: this.token, lease: undefined })
     for (const beganAt = clock.now(); this.#lease.isValid(); await sleep(clock, pauseMs(clock.now() - beganAt))) {
       try {
-        return void (await values.replace(groups.owners, String(this.#shard), this.#revision, free))
+        return await this.#lease.whileValid(values.replace(groups.owners, String(this.#shard), this.#revision, free))
       } catch (error) {
         failed(error)
       }

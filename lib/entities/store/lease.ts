@@ -1,4 +1,4 @@
-import { sleep } from '../../common/async/wait.js'
+import { sleep, within } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { EngineValues } from '../../queue/engine.js'
 import { encodeLease, type LeaseValue } from './formats.js'
@@ -51,6 +51,11 @@ export class Lease {
     const { signal } = this.#ended
     void this.#renew()
     return sleep(this.#parts.clock, Infinity, signal)
+  }
+
+  /** Waits for a call of the engine, at most until the lease ends. */
+  async whileValid(call: Promise<unknown>): Promise<void> {
+    await within(this.#parts.clock, Infinity, call, this.#ended.signal)
   }
 
   end(): void {
