@@ -86,6 +86,14 @@ function newWorker(options: WorkerOptions): Worker {
   return new Worker(load, { ...options, eval: true })
 }
 
+/** The thread keeps the program's `--require` files: Plug'n'Play needs its own, and others may set up DNS or TLS. */
+function preloadHint(): string {
+  const flags = [...process.execArgv, ...(process.env['NODE_OPTIONS'] ?? '').split(/\s+/)]
+  if (!flags.some((flag) => /^"?(-r|--require)\b/.test(flag))) return ''
+  const remedy = 'load it with --import, or let it check isMainThread of node:worker_threads'
+  return `; each --require file runs again in that thread. If one must run only once, ${remedy}`
+}
+
 /**
  * Runs an engine in a thread of its own, for engines that talk to a server. The thread answers heartbeats and extends
  * leases even while a handler blocks the event loop of the peer.
@@ -218,8 +226,10 @@ export class ThreadClient {
     worker.on('message', (reports: readonly ThreadReport[]) => {
       if (worker === this.#worker) for (const report of reports) this.#receive(report)
     })
-    worker.on('error', (error) => this.#threadEnded(worker, `the queue's thread failed: ${error.message}`))
-    worker.on('exit', () => this.#threadEnded(worker, `the queue's thread ended`))
+    worker.on('error', (error) =>
+      this.#threadEnded(worker, `the queue's thread failed: ${error.message}${preloadHint()}`),
+    )
+    worker.on('exit', () => this.#threadEnded(worker, `the queue's thread ended${preloadHint()}`))
     return new Promise((resolve, reject) => {
       this.#pending.set(0, {
         resolve: () => {

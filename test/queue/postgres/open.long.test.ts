@@ -80,6 +80,16 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     t.notMatch(inspect(error), password)
   })
 
+  await t.test('the error names --require if such a file ends the thread', async (t) => {
+    const folder = t.testdir({ 'once.cjs': `if (process.env.BEGUN) throw new Error('twice')` })
+    const program = `const { openQueue } = await import('./lib/work/index.ts')
+      process.env.BEGUN = 'yes'
+      await openQueue(process.argv[1]).catch(({ message }) => console.log(message))`
+    const flags = ['--import', 'tsx', '-r', `${folder}/once.cjs`, '--input-type=module', '-e', program, url]
+    const { stdout } = spawnSync(process.execPath, flags, { cwd: top, env: childEnv(), encoding: 'utf8' })
+    t.match(stdout, /thread failed: twice; each --require file runs again/)
+  })
+
   await t.test('a URL connects with the defaults of pg, also with those that a thread cannot copy', async (t) => {
     const { ssl } = pg.defaults
     t.teardown(() => void (pg.defaults.ssl = ssl))
