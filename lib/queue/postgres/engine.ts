@@ -4,7 +4,7 @@
  * - `schema.ts` and `sql/` have the tables and the functions that change them; `wire.ts` has their arguments
  * - `steps.ts` sends the work of `additions.ts`, `deduping.ts`, `consumers.ts`, `outcomes.ts` and `locks.ts` together
  * - `lease.ts` renews the lease of this process
- * - `database.ts` calls a function, `lane.ts` gives it a turn, and `seats.ts` a `connection.ts`
+ * - `database.ts` calls a function, `lane.ts` gives it a turn, also after an outage, and `seats.ts` a `connection.ts`
  * - `entries.ts` has values and records, `stores.ts` the stores, `blobs.ts` large values, `lists.ts` lists and counts
  * - `open.ts` chooses the thread, and `transactions.ts` adds jobs in the user's transactions
  */

@@ -16,8 +16,8 @@ type Act<T> = (connection: Connection) => Promise<T>
 /**
  * The statements that take turns on one seat. Every failure is `ERR_QUEUE`, with the facts of `../failures.ts`.
  *
- * An outage lasts from a lost connection to the server's next answer. Its failures are transient until it has outlasted
- * the seat's time to connect.
+ * An outage lasts from a lost or silent connection to the server's next answer. The lack of a connection is transient
+ * until the outage has outlasted the seat's time to connect.
  */
 export class Lane {
   /** Without this, no failure is transient. */
@@ -79,7 +79,7 @@ export class Lane {
     const isDisconnected = cause instanceof DisconnectedError
     const isUnsent = isDisconnected && cause.isUnsent
     if (isFromServer(cause)) this.#outageAt = undefined
-    else if (isDisconnected) this.#outageAt ??= isUnsent ? beganAt : performance.now()
+    else this.#outageAt ??= isDisconnected && !isUnsent ? performance.now() : beganAt
     const isTransient = isDisconnected && this.#waitMs > 0
     const error = withFacts(queueError(isDisconnected ? cause.cause : cause), { isUnsent, isTransient })
     if (isTransient || cause instanceof DroppedError) return error

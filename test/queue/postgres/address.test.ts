@@ -2,6 +2,7 @@ import { inspect } from 'node:util'
 import pg from 'pg'
 import t from 'tap'
 import { configOf, isPool, poolUrl, shownUrl } from '../../../lib/queue/postgres/address.js'
+import { connectMsOf } from '../../../lib/queue/postgres/connection.js'
 import { openQueue } from '../../../lib/work/index.js'
 
 t.test('a URL is shown without its login and its query', async (t) => {
@@ -38,6 +39,23 @@ t.test('the copy of a pool has its hidden secrets and the defaults of pg', async
   } finally {
     pg.defaults.ssl = ssl
   }
+})
+
+t.test('the copy of a pool has its settings for sockets and logins, but not its limits for statements', async (t) => {
+  const copied = { keepAlive: true, keepAliveInitialDelayMillis: 7, scramMaxIterations: 1e6 }
+  t.match(configOf(new pg.Pool({ ...copied, query_timeout: 1 })), { ...copied, query_timeout: undefined })
+})
+
+t.test('the time to connect comes from the pool, the URL or the environment, and is never endless', async (t) => {
+  const limits = (variable: string): number[] => {
+    process.env['PGCONNECT_TIMEOUT'] = variable
+    const ofUrls = [0, 2, 1e9].map((seconds) => ({ connectionString: `postgres://db?connect_timeout=${seconds}` }))
+    const found = [{}, { connectionTimeoutMillis: 9 }, ...ofUrls].map(connectMsOf)
+    delete process.env['PGCONNECT_TIMEOUT']
+    return found
+  }
+  for (const low of ['', '0', '1', 'soon']) t.strictSame(limits(low), [5_000, 9, 5_000, 2_000, 2 ** 31 - 1])
+  t.strictSame(limits('30'), [30_000, 9, 30_000, 2_000, 2 ** 31 - 1])
 })
 
 t.test('a pool that connects by functions has no copy', async (t) => {
