@@ -491,6 +491,24 @@ t.test('the services of Nest exchange messages, streams and events', { timeout: 
   t.ok(await first.says((text) => text.includes('has joined')), first.output)
 })
 
+t.test(
+  'the jobs of Nest end before their services close, and the queue closes last',
+  { timeout: 120_000 },
+  async (t) => {
+    const newcomer = await Newcomer.create(t)
+    await newcomer.bring('examples')
+    for (const name of ['@nestjs/core', '@nestjs/common', 'reflect-metadata']) await newcomer.link(name)
+    const port = await freePorts(1)
+    const app = newcomer.start(`exec node examples/nest/jobs.js ${port}`)
+    t.ok(await app.says((text) => text.includes('is up')), app.output)
+    t.equal((await fetch(`http://127.0.0.1:${port}/welcome/ada`, { method: 'POST' })).status, 201)
+    await app.says((text) => text.includes('sending'))
+    app.child.kill('SIGTERM')
+    await app.says((text) => text.includes('the queue is closed'))
+    t.match(app.output, /is up\nsending to ada\nsent to ada\nthe mailer is closed\nthe queue is closed\n$/)
+  },
+)
+
 t.test('the transport for Nest answers each message as its TCP transport does', { timeout: 120_000 }, async (t) => {
   const [peer, work] = await member(t)
   const [tcp] = [await overTCP(t), await serviceOn(t, peer, work)]
