@@ -63,7 +63,9 @@ t.test('operations wait for a server that restarts, and a stop does not', option
   )
   const kill = async (): Promise<void> => {
     await server.kill()
-    await until(() => sql(pooler.url, 'select').then(Boolean, ({ message }: Error) => /failing|cannot/.test(message)))
+    // PgBouncer holds the statements that come before its first failed login, and refuses later ones.
+    const probe = () => sql(`${pooler.url}?query_timeout=200`, 'select').then(String, String)
+    await until(async () => /failing|cannot/.test(await probe()))
   }
 
   await kill()
