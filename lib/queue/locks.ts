@@ -102,7 +102,7 @@ export class Locks {
     if (ends.length > 0) await settledWithin(keepingAlive(this.#clock), endMs, ends)
   }
 
-  /** An engine always completes the first try, which may wait for the server. An aborted caller does not wait for it. */
+  /** An engine always completes the first try, which may wait for the server. An aborted caller does not wait. */
   async #until(signal: AbortSignal, acquired: Promise<EngineLock | undefined>): Promise<EngineLock | undefined> {
     const lock = await within(this.#clock, Infinity, acquired, signal)
     if (lock === undefined) acquired.then((late) => late?.release()).catch(() => undefined)

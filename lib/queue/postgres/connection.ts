@@ -89,7 +89,7 @@ export class Connection {
     return [results].flat().at(-1)?.rows ?? []
   }
 
-  /** Whether a statement has failed because the connection ended. A server or pooler reports that before it hangs up. */
+  /** Whether a statement has failed because the connection ended. A server reports that before it hangs up. */
   isLostBy(error: unknown): boolean {
     return this.#isBroken || /^(57P|08)/.test(String(codeOf(error)))
   }

@@ -95,7 +95,8 @@ export class Deduping implements StepPart {
 
   failed(error: unknown): void {
     const { isUnsent, isTransient } = factsOf(error)
-    for (const { waiting, count } of isUnsent ? [] : this.#sent) {
+    const sent = isUnsent ? [] : this.#sent
+    for (const { waiting, count } of sent) {
       this.#due.delete(waiting)
       for (const { reject } of this.#remove(waiting, count)) reject(error)
     }

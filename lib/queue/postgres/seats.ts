@@ -108,9 +108,7 @@ export class Seat {
   async use<T>(limitMs: number, act: (connection: Connection) => Promise<T>, connectMs?: number): Promise<T> {
     this.#isInUse = true
     try {
-      const connection =
-        this.#seated ??
-        (await this.#connect(connectMs).catch((error: unknown) => Promise.reject(new DisconnectedError(error, true))))
+      const connection = this.#seated ?? (await this.#connect(connectMs).catch(failUnsent))
       return await inTime(limitMs, this.#watched(connection, act(connection))).catch((error: unknown) => {
         const thrown = connection.isLostBy(error) ? new DisconnectedError(error, isRefusedByPooler(error)) : error
         void this.#abandon(connection)
@@ -235,6 +233,10 @@ export async function hiddenViews(query: Query, { isBorrowed }: Source): Promise
   await check('pg_stat_activity', asLogin)
   if (!isBorrowed) await check('pg_settings')
   return hidden
+}
+
+function failUnsent(cause: unknown): never {
+  throw new DisconnectedError(cause, true)
 }
 
 async function inTime<T>(limitMs: number, answer: Promise<T>): Promise<T> {

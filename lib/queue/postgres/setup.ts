@@ -46,9 +46,11 @@ export async function setUp(query: Query, name: string): Promise<[Installed, isS
 
 /** The version of the newest installed functions that this release can call; 0 without a schema. */
 async function versionOf(query: Query, schema: string): Promise<number> {
-  const inCatalog = `select proname::text from pg_catalog.pg_proc join pg_catalog.pg_namespace it on it.oid = pronamespace
+  const inCatalog = `select proname::text
+    from pg_catalog.pg_proc join pg_catalog.pg_namespace it on it.oid = pronamespace
     where nspname = $1 and proname ~ '^(step|call_[0-9]+)$'`
-  const byName = `select name from (select 'step' union select 'call_' || generate_series(2, ${functionsVersion})) it(name)
+  const byName = `select name
+    from (select 'step' union select 'call_' || generate_series(2, ${functionsVersion})) it(name)
     where to_regproc($1 || '.' || name) is not null`
   // Prefers the catalog, because `to_regproc` may answer from a cache that lacks the newest functions.
   const rows = (await ifAllowed(query(inCatalog, [schema.slice(1, -1)]))) ?? (await query(byName, [schema]))
