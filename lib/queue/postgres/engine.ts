@@ -4,7 +4,7 @@
  * - `schema.ts` and `sql/` have the tables and the functions that change them; `wire.ts` has their arguments
  * - `steps.ts` sends the work of `additions.ts`, `deduping.ts`, `consumers.ts`, `outcomes.ts` and `locks.ts` together
  * - `lease.ts` renews the lease of this process
- * - `database.ts` calls a function, `lane.ts` gives it a turn, and `seats.ts` a `connection.ts`
+ * - `database.ts` calls a function, `lane.ts` gives it a turn, also after an outage, and `seats.ts` a `connection.ts`
  * - `entries.ts` has values and records, `stores.ts` the stores, `blobs.ts` large values, `lists.ts` lists and counts
  * - `open.ts` chooses the thread, and `transactions.ts` adds jobs in the user's transactions
  */
@@ -40,6 +40,7 @@ import type {
   RuleChange,
   Rules,
 } from '../engine.js'
+import { unsent } from '../failures.js'
 import { isSuccess } from '../predecessors.js'
 import { startWatch } from '../watch.js'
 import { Additions } from './additions.js'
@@ -56,7 +57,7 @@ import { Lease } from './lease.js'
 import { depthsOf, listsOf } from './lists.js'
 import { Locks } from './locks.js'
 import { Outcomes } from './outcomes.js'
-import { Seats, type Source } from './seats.js'
+import { hiddenViews, Seats, type Source } from './seats.js'
 import { setUp } from './setup.js'
 import { comparedMax } from './sql/define.js'
 import { Steps } from './steps.js'
@@ -126,12 +127,15 @@ export class PostgresEngine implements Engine {
     try {
       const lane = new Lane(seats.forWork)
       const [installed, isStrict] = await lane.use('setup', 2 * statementMs, ({ query }) => setUp(query, settings.name))
-      const engine = new PostgresEngine(seats, lane, { ...installed, isBorrowed }, isStrict, settings.keepMs)
+      const hidden = await lane.use('setup', statementMs, ({ query }) => hiddenViews(query, source))
+      const engine = new PostgresEngine(seats, lane, { ...installed, isBorrowed, hidden }, isStrict, settings.keepMs)
       await engine.#lease.renew().catch(async (error: unknown) => {
         await engine.#lease.close()
         throw error
       })
       engine.#steps.start()
+      // The lane of the leases never waits: a lease has its own retries, and counts its time from the sending.
+      lane.waitsInOutages = true
       return engine
     } catch (error) {
       await seats.close()
@@ -270,11 +274,16 @@ export class PostgresEngine implements Engine {
     // a peer that is only silent may be blocked: it keeps its jobs until its port refuses or its lease ends
   }
 
+  async endOutageWaits(): Promise<void> {
+    this.#lane.waitsInOutages = false
+  }
+
   close(): Promise<void> {
     return (this.#closed ??= this.#close())
   }
 
   async #close(): Promise<void> {
+    void this.endOutageWaits()
     this.#consumers.stopAll()
     this.#locks.close(closedError())
     await Promise.all([this.#steps.close(closedError()), settledWithin(aliveTimers, statementMs, [...this.#calls])])
@@ -445,5 +454,5 @@ export class PostgresEngine implements Engine {
 }
 
 function closedError(): TelepathineError {
-  return new TelepathineError('ERR_QUEUE', 'the queue was closed')
+  return unsent(new TelepathineError('ERR_QUEUE', 'the queue was closed'))
 }

@@ -15,6 +15,7 @@ import type {
   OutcomeListener,
   QueueNotice,
 } from '../engine.js'
+import { unsent, withFacts } from '../failures.js'
 import {
   type CallbackMethods,
   Mailbox,
@@ -83,6 +84,14 @@ function newWorker(options: WorkerOptions): Worker {
     load = `import(${loader}).then(({ register }) => { register(); return ${load} })`
   }
   return new Worker(load, { ...options, eval: true })
+}
+
+/** The thread keeps the program's `--require` files: Plug'n'Play needs its own, and others may set up DNS or TLS. */
+function preloadHint(): string {
+  const flags = [...process.execArgv, ...(process.env['NODE_OPTIONS'] ?? '').split(/\s+/)]
+  if (!flags.some((flag) => /^"?(-r|--require)\b/.test(flag))) return ''
+  const remedy = 'load it with --import, or let it check isMainThread of node:worker_threads'
+  return `; each --require file runs again in that thread. If one must run only once, ${remedy}`
 }
 
 /**
@@ -217,8 +226,10 @@ export class ThreadClient {
     worker.on('message', (reports: readonly ThreadReport[]) => {
       if (worker === this.#worker) for (const report of reports) this.#receive(report)
     })
-    worker.on('error', (error) => this.#threadEnded(worker, `the queue's thread failed: ${error.message}`))
-    worker.on('exit', () => this.#threadEnded(worker, `the queue's thread ended`))
+    worker.on('error', (error) =>
+      this.#threadEnded(worker, `the queue's thread failed: ${error.message}${preloadHint()}`),
+    )
+    worker.on('exit', () => this.#threadEnded(worker, `the queue's thread ended${preloadHint()}`))
     return new Promise((resolve, reject) => {
       this.#pending.set(0, {
         resolve: () => {
@@ -303,7 +314,7 @@ export class ThreadClient {
 
   #send<Result>(method: string, args: readonly unknown[]): Promise<Result> {
     return new Promise((resolve, reject) => {
-      if (this.#fault !== undefined) return reject(this.#fault)
+      if (this.#fault !== undefined) return reject(unsent(this.#fault))
       const serial = ++this.#serials
       // the thread keeps the process alive only while requests are pending
       if (this.#pending.size === 0) this.#worker.ref()
@@ -390,7 +401,7 @@ function addListener<T>(listeners: Set<T>, listener: T): () => void {
   return () => void listeners.delete(listener)
 }
 
-function decodeError({ code, message }: ThreadError): Error {
+function decodeError({ code, message, ...facts }: ThreadError): Error {
   if (code === 'ERR_MODULE_NOT_FOUND') return Object.assign(new Error(message), { code })
-  return new TelepathineError(code as ErrorCode, message)
+  return withFacts(new TelepathineError(code as ErrorCode, message), facts)
 }
