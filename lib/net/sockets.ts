@@ -16,6 +16,7 @@ import { AddressBook } from './address/address-book.js'
 import { Seal } from './auth/seal.js'
 import { ConnectionPool } from './tcp/tcp.js'
 import {
+  type LinkProgress,
   noTraffic,
   type OpenOptions,
   type PortServer,
@@ -103,6 +104,14 @@ export class SocketTransport implements Transport {
 
   backlog(to: string): number {
     return this.#pool?.backlog(to) ?? 0
+  }
+
+  progressOf(name: string): LinkProgress {
+    return this.#pool?.progressOf(name) ?? 'none'
+  }
+
+  leadsHere(address: string): boolean {
+    return this.#pool?.leadsHere(address) === true
   }
 
   addressesOf(host: string): Promise<readonly string[]> {

@@ -56,6 +56,19 @@ export interface Transport {
    * @internal
    */
   mayRun?(name: string): Promise<boolean>
+  /**
+   * What has lately happened on the connection to a peer. Without this method a long transfer looks like a standstill,
+   * so the peer reports neither.
+   *
+   * @internal
+   */
+  progressOf?(name: string): LinkProgress
+  /**
+   * Whether the latest dial of an address has reached this transport itself.
+   *
+   * @internal
+   */
+  leadsHere?(address: string): boolean
   /** Traffic since `open`. */
   readonly traffic: Readonly<Traffic>
   /** Open connections, including those still being established. */
@@ -104,6 +117,14 @@ export type Security = Keyring | Certificates
  * - `unreachable`: no answer, no route, or a process that is not this peer
  */
 export type LinkDown = 'closed' | 'refused' | 'unreachable'
+
+/**
+ * `receiving`: a part of a frame has arrived. `failing`: either side has found the connection dead, or it gives no
+ * answer although it has carried no upload.
+ *
+ * @internal
+ */
+export type LinkProgress = 'receiving' | 'failing' | 'none'
 
 /** Receives the events of a transport. Handlers must not throw. */
 export interface TransportHandlers {

@@ -114,6 +114,13 @@ export class VirtualTransport implements Transport, LinkOwner {
     return false
   }
 
+  /** @internal Frames arrive whole here. */
+  progressOf(name: string): 'failing' | 'none' {
+    const network = this.#network
+    const [from, to] = [this.machine, network.machine(name)]
+    return to && network.passes(from, to, 'stream') && network.passes(to, from, 'stream') ? 'none' : 'failing'
+  }
+
   keep(names: readonly string[]): void {
     if (this.isClosed) return
     this.#kept = new Set(names)

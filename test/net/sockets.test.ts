@@ -19,6 +19,7 @@ import { transportContract } from '../contract/transport.js'
 import { certificatesOf } from '../fixtures/tls.js'
 import { Relay } from '../fixtures/relay.js'
 import { localOptions, message, RecordingTransport } from './fixtures/recording-transport.js'
+import { until } from '../fixtures/until.js'
 import { long } from '../fixtures/long.js'
 
 await transportContract(() => new SocketTransport())
@@ -790,4 +791,24 @@ t.test('port 0 passes over a range of ports that the system reserves, and a give
   await t.rejects(new RecordingTransport(new SocketTransport()).open({ port: 50_000, udp: false }), { code: 'EACCES' })
   t.equal(listen.callCount, 1)
   t.ok((await openTransport(t)).port > 0)
+})
+
+t.test('a transport knows an address whose dial has reached itself', async (t) => {
+  const { transport, name } = await openTransport(t)
+  const alias = name.replace('127.0.0.1', 'localhost')
+  t.equal(transport.leadsHere?.(alias), false)
+  transport.sendFrame(alias, [new Uint8Array(1)])
+  await until(() => transport.leadsHere?.(alias) === true)
+})
+
+t.test('a part of a frame counts as progress, and a whole small frame does not', async (t) => {
+  const [a, b] = [await openTransport(t), await openTransport(t)]
+  for (const [frames, bytes, progress] of [
+    [1, 10, 'none'],
+    [2, 200_000, 'receiving'],
+  ] as const) {
+    a.transport.sendFrame(b.name, [new Uint8Array(bytes)])
+    await until(() => b.transport.traffic.framesIn === frames)
+    t.equal(b.transport.progressOf?.(a.name), progress)
+  }
 })

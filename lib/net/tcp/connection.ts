@@ -109,6 +109,11 @@ export class Connection<Link = unknown> {
     return this.#preamble === undefined
   }
 
+  /** Whether a frame has arrived in part. */
+  get isWithinFrame(): boolean {
+    return this.#decoder.pending
+  }
+
   sendHello(hello: Hello): void {
     this.serial = hello.serial
     const bytes = encodeHello(hello)

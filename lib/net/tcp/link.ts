@@ -34,6 +34,10 @@ export class PeerLink {
   scheduled = false
   /** When the connection was established, by `performance.now()`. */
   upAtMs = 0
+  /** When a connection was last found dead, or was replaced by the peer. */
+  failedAtMs = -Infinity
+  /** When a read last ended within a frame. */
+  receivingAtMs = -Infinity
   readonly queue = new FrameQueue()
   readonly #limits: SocketLimits
   readonly #traffic: Traffic

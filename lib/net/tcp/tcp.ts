@@ -3,6 +3,7 @@ import { connect, type Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { outsideRequest } from '../../common/async/context.js'
 import { deferred } from '../../common/async/wait.js'
+import { dropOldest } from '../../common/pure/bounded.js'
 import type { Pulse } from '../../common/time/pulse.js'
 import { StallWatch } from '../../common/time/stall-watch.js'
 import { Acceptor } from './acceptor.js'
@@ -16,7 +17,7 @@ import { shuffledLookup } from '../address/host-resolver.js'
 import type { SocketLimits } from '../limits.js'
 import type { PeerConnection, PeerLink } from './link.js'
 import { LinkTable } from './links.js'
-import type { LinkDown, Traffic, TransportHandlers } from '../transport.js'
+import type { LinkDown, LinkProgress, Traffic, TransportHandlers } from '../transport.js'
 
 export interface PoolOptions {
   /** Our own name: the address that other peers dial. */
@@ -43,6 +44,14 @@ const lastingMs = 1_000
 /** Turns of the event loop in which a process reads what has arrived on a connection, and then its end. */
 const endReadTurns = 3
 
+/** How long {@link ConnectionPool.progressOf} reports an event. */
+const latelyMs = 5_000
+
+/** Fewer bytes do not hold up a request for long, even on a slow line. */
+const uploadBytesMin = 32 << 10
+
+const ownAddressesMax = 64
+
 /** One TCP connection per peer, reused for all frames in both directions, whichever side dialled it. */
 export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   readonly #options: PoolOptions
@@ -54,6 +63,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   #serial = 0
   readonly #links: LinkTable
   readonly #connections = new Set<PeerConnection>()
+  /** Addresses whose latest dial has reached this pool. */
+  readonly #ownAddresses = new Set<string>()
   #kept: ReadonlySet<string> = new Set()
   /** Links to flush at the end of this turn of the event loop. */
   #scheduled: PeerLink[] = []
@@ -160,6 +171,22 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     return this.#links.find(to)?.backlogBytes ?? 0
   }
 
+  /** See {@link Transport.progressOf}. */
+  progressOf(name: string): LinkProgress {
+    const link = this.#links.find(name)
+    if (link === undefined) return 'none'
+    const since = performance.now() - latelyMs
+    if (link.receivingAtMs > since) return 'receiving'
+    const { connection } = link
+    const isMute = connection && connection.unansweredMs >= latelyMs && connection.socket.bytesWritten < uploadBytesMin
+    return isMute || link.failedAtMs > since ? 'failing' : 'none'
+  }
+
+  /** See {@link Transport.leadsHere}. */
+  leadsHere(address: string): boolean {
+    return this.#ownAddresses.has(address)
+  }
+
   /** Accepts an incoming connection. */
   accept(socket: Socket): void {
     if (this.#closing) return void socket.destroy()
@@ -205,6 +232,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   read(connection: PeerConnection, bytes: Buffer, handle: (bytes: Buffer) => void): void {
     if (bytes.length < largeReadBytes || this.#hasWaitedInStall(connection)) handle(bytes)
     else this.#input.run(connection.socket, bytes, handle)
+    if (connection.isWithinFrame && connection.link !== undefined) connection.link.receivingAtMs = performance.now()
   }
 
   /** After a stall, all that has waited is read at once: heartbeats and the end of the connection may be last. */
@@ -222,8 +250,11 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
       const how = connection.isSelfConnected ? 'refused' : 'unreachable'
       if (dialledLink !== undefined) this.#failed(dialledLink, how)
       else connection.finish()
+      if (dialledLink !== undefined && how === 'unreachable') this.#ownAddresses.add(dialledLink.name)
+      dropOldest(this.#ownAddresses, ownAddressesMax)
       return
     }
+    this.#ownAddresses.delete(connection.remote)
     const objection = authenticator?.objection(connection.socket as TLSSocket, hello.name)
     if (objection !== undefined) {
       connection.reject(objection)
@@ -247,6 +278,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     if (isSameInstance && current?.finished === false && this.#rank(current) > this.#rank(connection)) {
       return connection.finish()
     }
+    if (isSameInstance && !isUninterrupted) link.failedAtMs = performance.now()
     if (isSameInstance) current?.finish()
     else current?.destroy()
     // Once our hello is sent on a dialled connection, the peer answers it, and both sides compare the ranks.
@@ -403,6 +435,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
 
   /** No connection could be established: drops the queue, and dials a kept peer again. */
   #failed(link: PeerLink, how: LinkDown): void {
+    this.#ownAddresses.delete(link.name)
     link.dialled = undefined
     link.retry = undefined
     link.discard()
@@ -479,6 +512,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
       const link = connection.link
       const destination = link && addresses.find(link.name)
       const isCurrent = link?.connection === connection && link.dialled === undefined && connection.unansweredMs > 0
+      if (isCurrent) link.failedAtMs = performance.now()
       // The old connection stays in use until the new one has exchanged hellos.
       if (isCurrent && destination !== undefined && !this.#closing) this.#connect(link, destination)
     }
