@@ -1,6 +1,6 @@
 import { keepingAlive } from '../common/async/timers.js'
 import { within } from '../common/async/wait.js'
-import { onRouteHint, type RouteHint } from '../common/route-hints.js'
+import { onSeedHint, type SeedHint } from '../common/seed-hints.js'
 import { codeOf } from '../common/thrown.js'
 import { type Clock, systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
@@ -92,10 +92,10 @@ async function list({ seeds, transport }: OwnAddressParts, listing: Listing): Pr
     )
   }
   const call = async (): Promise<void> => {
-    let hint: RouteHint | undefined
-    const stopListening = onRouteHint((given) => (hint = given))
+    let hint: SeedHint | undefined
+    const stopListening = onSeedHint((given) => (hint = given))
     const listed = await seeds.call().finally(stopListening)
-    const source = await hint?.()
+    const source = await hint?.localAddress()
     if (source !== undefined) listing.source = parseHost(source.replace(/%.*/, ''))
     await resolve(listed)
   }

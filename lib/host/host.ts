@@ -5,6 +5,7 @@ import { createDebug } from '../common/debug.js'
 import { channels } from '../diagnostics.js'
 import type { Notice, Send } from '../gossip/effects.js'
 import { TelepathineError } from '../common/errors.js'
+import type { SeedResult } from '../common/seed-hints.js'
 import type { Pulse } from '../common/time/pulse.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { functionSeed } from '../gossip/joining/seeds.js'
@@ -224,7 +225,9 @@ export class Host {
     await Promise.resolve()
     const isUnshared = (): boolean =>
       gossip.hasUnsharedWrites &&
-      (gossip.seedAddresses ?? this.#seeds.all()).some((seed) => !this.#seeds.isOwn(seed, name))
+      (gossip.seedAddresses ?? this.#seeds.all()).some(
+        (seed) => !this.#seeds.isOwn(seed, name) && transport.leadsHere?.(seed) !== true,
+      )
     if (!this.#running) {
       if (isUnshared()) unshared()
       return []
@@ -347,6 +350,16 @@ export class Host {
   /** Addresses to join through, except our own. They include those that the seed function lists. */
   seeds(): string[] {
     return [...new Set([...this.#seeds.of(this.#parts.gossip.name), ...(this.#calls?.listed ?? [])])]
+  }
+
+  /** Undefined without a seed function. */
+  get seedResult(): SeedResult | undefined {
+    return this.#calls?.result
+  }
+
+  /** A stop has begun, and the peer still runs. */
+  drain(): void {
+    if (this.#calls !== undefined) this.#calls.isStopping = true
   }
 
   refreshSeeds(): void {

@@ -2,6 +2,7 @@
 import type { Clock } from '../common/time/clock.js'
 import { describe } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
+import { onSeedHint, type SeedHint, type SeedResult } from '../common/seed-hints.js'
 import type { SeedAddresses } from './seed-addresses.js'
 import { lookEveryMs, retryMs } from './seed-lookups.js'
 
@@ -26,6 +27,9 @@ export interface SeedCallParts {
 export class SeedCalls {
   /** The result of the last successful call, without the peer's own addresses. */
   listed: readonly string[] = []
+  result: SeedResult = 'failed'
+  /** Whether the peer stops. The queue behind the function may be closed by then, so a failure is not reported. */
+  isStopping = false
   readonly #parts: SeedCallParts
   /** The pending call of the seed function, and the number of regular calls that were skipped for it. */
   #call: { looks: number; isOutdated: boolean } | undefined
@@ -34,6 +38,7 @@ export class SeedCalls {
   #isFinishing = false
   /** The pause before the next try, while there is no list. */
   #retryMs = retryMs
+  #stopListening: (() => void) | undefined
   #cancelRetry: (() => void) | undefined
   #cancelTimer: (() => void) | undefined
 
@@ -58,7 +63,8 @@ export class SeedCalls {
 
   /** Begins no further call. The result of a pending call is still used. */
   finish(): void {
-    this.#isFinishing = true
+    this.#isFinishing = this.isStopping = true
+    this.#stopListening?.()
     this.#cancelTimer?.()
     this.#cancelRetry?.()
     if (this.#call === undefined) this.#parts.busy(false)
@@ -74,8 +80,12 @@ export class SeedCalls {
     const call = (this.#call = { looks: 0, isOutdated: false })
     this.#cancelRetry?.()
     this.#parts.busy(!this.#hasListed)
+    const hints: SeedHint[] = []
+    this.#stopListening?.()
+    this.#stopListening = onSeedHint((hint) => hints.push(hint))
     const outcome = await seeds.call().catch((error: unknown) => ({ error }))
     if (this.#call !== call) return
+    this.#stopListening()
     this.#call = undefined
     this.#hasListed ||= Array.isArray(outcome)
     this.#parts.busy(!this.#hasListed && !this.#isFinishing)
@@ -86,11 +96,15 @@ export class SeedCalls {
     }
     if (!Array.isArray(outcome)) return this.#fail(outcome.error)
     this.#hasFailed = false
+    const isUnlisted = hints.length > 0 && ![outcome, ...hints.map(({ peers }) => peers)].flat().includes(name)
+    this.result = isUnlisted ? 'unlisted' : outcome.length + hints.length > 0 ? 'addresses' : 'empty'
     this.listed = outcome.filter((address) => !seeds.isOwn(address, name))
     return this.#parts.found(this.listed)
   }
 
   #fail(cause: unknown): void {
+    if (this.isStopping) return
+    this.result = 'failed'
     if (this.#hasFailed) return
     this.#hasFailed = true
     this.#parts.failed(functionFailure(cause))

@@ -4,7 +4,7 @@ import { type Clock, systemClock } from '../common/time/clock.js'
 import { OptionReader } from '../common/options.js'
 import { TelepathineError } from '../common/errors.js'
 import type { Random } from '../common/pure/random.js'
-import { giveRouteHint } from '../common/route-hints.js'
+import { giveSeedHint } from '../common/seed-hints.js'
 import { need } from './capabilities.js'
 import type { Engine, EngineSettings } from './engine.js'
 import { type LockHold, type LockOptions, Locks } from './locks.js'
@@ -136,8 +136,9 @@ export class Queue {
    */
   async peers(): Promise<string[]> {
     const directory = need(this.engine, 'directory', 'queue.peers()')
-    giveRouteHint(() => directory.localAddress())
-    return directory.peers()
+    const peers = await directory.peers()
+    giveSeedHint({ peers: [...peers], localAddress: () => directory.localAddress() })
+    return peers
   }
 
   /**
