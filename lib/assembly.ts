@@ -206,6 +206,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
 
   drain(): void {
     this.#http?.drain()
+    this.host.drain()
   }
 
   get stops(): StopRegistry {
@@ -275,7 +276,9 @@ export class Assembly implements LifecycleSteps, SharingPeer {
       clock,
       pulse: this.#pulse,
       problems: peerPort.problems,
+      reporter: this.reporter,
       seeds: () => this.host.seeds(),
+      seedResult: () => this.host.seedResult,
       advertise: (name, value) => peerPort.advertise(name, value),
     })
     peerPort.observe(peerPort.own(Diagnosis, () => diagnosis))

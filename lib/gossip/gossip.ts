@@ -26,6 +26,7 @@ import { decodeFormer, encodeFormer, formerKey, HeardEvents } from './state/hear
 import type { KeySpace, KeySpaceListener } from './state/keyspace.js'
 import { OwnKeySpace } from './state/own-keyspace.js'
 import { checkRoom, checkRoomOfRelease, checkSizes, fitsAsCopy } from './state/own-limits.js'
+import type { Lead } from './spread/leads.js'
 import { startKey, startLifetimeMs } from './state/start-key.js'
 import { copyOfValue, valueOf } from './state/value-heap.js'
 import { censusOf, type GossipCensus, type GossipStats } from './stats.js'
@@ -786,9 +787,19 @@ export class Gossip {
     return this.#running?.heartbeats.observersWithoutUDP ?? []
   }
 
-  /** Whether a function lists seeds. */
-  get hasSeedFunction(): boolean {
-    return this.#hasSeedFunction
+  /** The logs that this peer is behind with, and the live peers that owe it an answer over TCP. Undefined: neither. */
+  awaited(): { leads: Lead[]; askedPeers: string[] } | undefined {
+    if (this.#running === undefined) return undefined
+    const { mesh, differences, links, tables } = this.#running
+    const sources = tables.silentSources()
+    if (differences.leads.size + links.lagging.size + sources.size === 0) return undefined
+    const asked = new Set([...links.lagging.keys(), ...sources])
+    return { leads: differences.leads.standing(), askedPeers: [...asked].filter((peer) => mesh.named(peer)?.isLive) }
+  }
+
+  /** What the events of a peer count towards `maxEventBytes` here. */
+  eventBytesOf(peer: string): number {
+    return this.#space(peer)?.eventBytes ?? 0
   }
 
   /** The addresses that the seeds stand for, with this peer's name in place of its own. */

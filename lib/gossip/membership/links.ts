@@ -143,6 +143,11 @@ export class Links {
     this.#unansweredSince.delete(peer)
   }
 
+  /** The peers whose connections leave bytes unanswered. */
+  get lagging(): ReadonlyMap<string, unknown> {
+    return this.#unansweredSince
+  }
+
   /** How long the connection to a peer has left bytes unanswered; 0: it answers. Without `peer`: the longest time. */
   unansweredMs(now: number, peer?: string): number {
     const times = this.#unansweredSince

@@ -8,6 +8,7 @@ import type { Watchlist } from '../membership/watchlist.js'
 import type { DigestEntry } from '../wire/digest.js'
 import type { SectionOutcome } from '../wire/sections.js'
 import type { FlowControl } from './flow.js'
+import { Leads } from './leads.js'
 
 /**
  * How long a difference may last before it counts as a loss: the missing entries may be on their way. The grace doubles
@@ -49,6 +50,7 @@ export interface Repair {
 
 /** Notices that a partner has more than this peer, and decides when that counts as a loss to repair. */
 export class Differences {
+  readonly leads: Leads
   readonly #config: GossipConfig
   readonly #mesh: Mesh
   readonly #flow: FlowControl
@@ -63,6 +65,7 @@ export class Differences {
   #measuredAt = 0
 
   constructor(config: GossipConfig, mesh: Mesh, flow: FlowControl, watchlist: Watchlist) {
+    this.leads = new Leads(mesh)
     this.#config = config
     this.#mesh = mesh
     this.#flow = flow
@@ -90,7 +93,10 @@ export class Differences {
     for (const entry of recent) this.reportLag(partner, entry, now)
     if (isEqual || this.#mesh.summary.passed(summary)) return true
     const due = now + this.#graceMs(now)
-    for (const entry of recent) this.compareLiveness(entry, now)
+    for (const entry of recent) {
+      this.compareLiveness(entry, now)
+      this.leads.note(partner, entry)
+    }
     if (recent.some((entry) => this.isMissingHere(entry, now))) this.#schedule(name, { due, recent })
     else this.#schedule(name, { due, summary })
     return true

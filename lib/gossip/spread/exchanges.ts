@@ -178,7 +178,10 @@ export class Exchanges {
       if (member === undefined || listed.has(member)) continue
       listed.add(member)
       differences.compareLiveness(entry, now)
-      if (sender !== undefined) differences.reportLag(sender, entry, now)
+      if (sender !== undefined) {
+        differences.reportLag(sender, entry, now)
+        if (entry.max > member.maxVersion) differences.leads.note(sender, entry)
+      }
       // The sender owns this log, or another peer is already sending it.
       const isUseful = member !== sender && !entry.incoming && mesh.isShared(member, now)
       if (isUseful && canAdvance(member, entry)) needs.push(needOf(member, entry))

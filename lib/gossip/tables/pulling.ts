@@ -1,6 +1,7 @@
 import { Reader, Writer } from '../wire/bytes.js'
 import type { Header } from '../wire/message.js'
 import type { Outbox } from '../spread/outbox.js'
+import { dropOldest } from '../../common/pure/bounded.js'
 import { endsStep, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { beginStep, PartReceiver, PartSender, Step } from './steps.js'
@@ -15,6 +16,7 @@ const silenceMsMax = 96_000
 const busyMs = 100
 /** Most sources that wait for a pull. A leaving source is always added, because it waits for a confirmation. */
 const waitingMax = 4
+const silentSourcesMax = 64
 /** Largest batch: one value of the highest `maxValueBytes`. */
 const batchBytesMax = 2 ** 30 + (1 << 20)
 
@@ -61,6 +63,8 @@ export interface PullingParts {
  * The receiver's side of repairs. It asks one source at a time, because a second source would send the same entries.
  */
 export class Pulling {
+  /** The sources that were asked, and have since neither sent entries nor shown the same sum. */
+  readonly silentSources = new Set<string>()
   readonly #parts: PullingParts
   readonly #waiting = new Map<string, Wish>()
   /** The time limits of the sources whose latest pull was given up, until their connection ends. */
@@ -132,6 +136,8 @@ export class Pulling {
     this.#waiting.delete(source)
     const pull = { source, wish, activeAt: now, ...this.#round(source) }
     this.#current = pull
+    this.silentSources.add(source)
+    dropOldest(this.silentSources, silentSourcesMax)
     if (store.isEmpty) return this.#request(pull, new Buckets(new Uint8Array(bucketCount / 8).fill(0xff)))
     const writer = beginStep(outbox, Step.groups, pull.number)
     store.sums.writeGroups(writer, wish.isDeep)
@@ -156,6 +162,7 @@ export class Pulling {
     if (batch === 'lost') return this.#repeat(pull, now + busyMs)
     const { merged } = pull.entries
     if (batch instanceof Reader) pull.entries.read(batch, now)
+    if (pull.entries.merged > merged) this.silentSources.delete(source.name)
     this.#parts.progressed(pull.entries.merged - merged, now)
     if (pull.entries.sums === undefined) return
     const { rest } = pull
@@ -174,6 +181,7 @@ export class Pulling {
   #finish(source: Header, { wish, entries }: Pull, now: number): void {
     this.#current = undefined
     this.#slow.delete(source.name)
+    this.silentSources.delete(source.name)
     this.#parts.finished(source, wish, entries.sums, now)
   }
 

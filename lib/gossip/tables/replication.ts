@@ -112,6 +112,13 @@ export class Replication {
     return this.#store.sums.deep
   }
 
+  /** Returns the live peers among {@link Pulling.silentSources}, and forgets the others. */
+  silentSources(): ReadonlySet<string> {
+    const sources = this.#pulling.silentSources
+    for (const source of sources) if (this.#parts.mesh.named(source)?.isLive !== true) sources.delete(source)
+    return sources
+  }
+
   // ---- timers
 
   get nextWake(): number {
@@ -197,7 +204,10 @@ export class Replication {
   /** Compares a digest's sum with the own sum. With `knowsTheSame`, no write is in transit between the two peers. */
   compare(partner: Member, sum: number, knowsTheSame: boolean, now: number): void {
     const isEqual = sum === this.#store.sums.values
-    if (isEqual) partner.editContact().heldChanges = this.#store.changes
+    if (isEqual) {
+      partner.editContact().heldChanges = this.#store.changes
+      this.#pulling.silentSources.delete(partner.name)
+    }
     const isDue = (knowsTheSame || now >= this.#comparedAt + busyRepairMs) && !this.#pulling.isBusy && !this.#isExpiring
     if (!isEqual && !isDue) return
     this.#comparedAt = now

@@ -3,17 +3,28 @@ import type { Notice } from '../../gossip/effects.js'
 import type { LinkDown } from '../../net/transport.js'
 import type { Problem } from '../health/problems.js'
 import { LimitCheck } from './limits.js'
+import { MissedEventCheck } from './missed-events.js'
 import type { CheckParts } from './parts.js'
 import { PathCheck } from './paths.js'
 import { RefusalCheck } from './refusals.js'
 import { advertKey, advertName, decodeProblems, encodeProblems } from './reports.js'
 import { SeedCheck } from './seeds.js'
+import { StandstillCheck } from './standstill.js'
 
 /** What a {@link Diagnosis} uses of its peer. */
 export interface DiagnosisParts extends CheckParts {
   readonly pulse: Pulse
   /** See `PeerPort.advertise`. */
   advertise(name: string, value: Uint8Array | undefined): boolean
+}
+
+interface Checks {
+  readonly seeds: SeedCheck
+  readonly paths: PathCheck
+  readonly standstill: StandstillCheck
+  readonly refusals: RefusalCheck
+  readonly limits: LimitCheck
+  readonly missed: MissedEventCheck
 }
 
 /** Interval of the checks. */
@@ -33,7 +44,7 @@ export class Diagnosis {
   #publishedRevision = 0
   #isAdvertised = false
   /** Set while the peer runs. */
-  #checks: { seeds: SeedCheck; paths: PathCheck; refusals: RefusalCheck; limits: LimitCheck } | undefined
+  #checks: Checks | undefined
   #cancel: (() => void) | undefined
   #dueAt = Infinity
   #checkedAt = Infinity
@@ -65,8 +76,10 @@ export class Diagnosis {
     this.#checks = {
       seeds: new SeedCheck(parts),
       paths: new PathCheck(parts, () => this.#complainants()),
+      standstill: new StandstillCheck(parts),
       refusals: new RefusalCheck(parts),
       limits: new LimitCheck(parts),
+      missed: new MissedEventCheck(parts, (peer) => this.of(peer)),
     }
     this.#arm()
   }
@@ -75,6 +88,7 @@ export class Diagnosis {
     const { problems } = this.#parts
     this.#cancel?.()
     this.#dueAt = this.#checkedAt = Infinity
+    this.#checks?.missed.check()
     this.#checks = undefined
     problems.isWatching = false
     problems.clear()
@@ -89,7 +103,7 @@ export class Diagnosis {
       if (notice.kind === 'peer:start') this.#checks?.seeds.met(notice.peer)
       else if (notice.kind === 'peer:stop') this.#checks?.seeds.lost(notice.peer, notice.reason)
       else if (notice.kind === 'founded') this.#checks?.seeds.founded(notice.unanswered)
-      else if (notice.kind === 'missed') this.#checks?.limits.missed(notice.peer)
+      else if (notice.kind === 'missed') this.#checks?.missed.add(notice.peer)
     }
   }
 
@@ -144,11 +158,15 @@ export class Diagnosis {
     this.#arm()
     if (stillMs >= stallMsMin) {
       // The other checks are skipped: they would blame the network for input that this process has not read yet.
+      // A process that stalls again and again may never reach the other branch.
+      if (problems.counts.stall > 0) checks?.missed.check()
       this.#stalled(stillMs, now)
     } else {
       checks?.seeds.check(checkMs)
       checks?.paths.check(checkMs)
+      checks?.standstill.check(checkMs)
       checks?.limits.check(now)
+      checks?.missed.check()
       problems.expire()
     }
     this.#publish()

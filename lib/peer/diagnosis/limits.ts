@@ -19,16 +19,6 @@ export class LimitCheck {
     this.#refused = parts.gossip.stats.refused
   }
 
-  /** Events of a peer were lost. */
-  missed(peer: string): void {
-    this.#parts.problems.report({
-      kind: 'limit',
-      subject: 'missed events',
-      cause: `a limit is reached: ${peer} dropped events before they arrived here`,
-      remedy: 'say fewer events there, or raise its maxEventBytes',
-    })
-  }
-
   check(now: number): void {
     if (now < this.#dueAt) return
     this.#dueAt = now + everyMs

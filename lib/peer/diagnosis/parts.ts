@@ -1,4 +1,6 @@
 import type { Clock } from '../../common/time/clock.js'
+import type { SeedResult } from '../../common/seed-hints.js'
+import type { Reporter } from '../../common/warnings.js'
 import type { Gossip } from '../../gossip/gossip.js'
 import type { Transport } from '../../net/transport.js'
 import type { Problems } from '../health/problems.js'
@@ -9,6 +11,9 @@ export interface CheckParts {
   readonly clock: Clock
   readonly transport: Transport
   readonly problems: Problems
+  readonly reporter: Reporter
+  /** Undefined without a seed function. */
+  seedResult(): SeedResult | undefined
   /** Seeds, without this peer's own address. */
   seeds(): readonly string[]
 }

@@ -2,13 +2,14 @@ import { dropOldest } from '../../common/pure/bounded.js'
 import type { StopReason } from '../../gossip/effects.js'
 import { familyOf, parseAddress } from '../../net/address/address.js'
 import type { LinkDown } from '../../net/transport.js'
+import { eventLastsMs, type Finding } from '../health/problems.js'
 import { type CheckParts, conditionLastsMs, firstFew } from './parts.js'
 
 /** Peers that start together find each other within two look-ups of their seeds. */
 const patienceMs = 12_000
 const failuresMax = 64
 
-/** Finds that a peer is alone although it has seeds. */
+/** Finds that a peer is alone although it has seeds, or that its queue does not list it. */
 export class SeedCheck {
   readonly #parts: CheckParts
   readonly #live = new Set<string>()
@@ -17,6 +18,7 @@ export class SeedCheck {
   /** The last peer of a cluster that stops has no problem. */
   #wasLeft = false
   #aloneMs = 0
+  #unlistedMs = 0
 
   constructor(parts: CheckParts) {
     this.#parts = parts
@@ -47,22 +49,48 @@ export class SeedCheck {
 
   check(passedMs: number): void {
     const { problems } = this.#parts
-    const silent = this.#live.size > 0 || this.#wasLeft ? [] : this.#silent()
-    this.#aloneMs = silent.length === 0 ? 0 : this.#aloneMs + passedMs
+    const isAlone = this.#live.size === 0 && !this.#wasLeft
+    this.#checkListing(passedMs, isAlone)
+    const why = isAlone ? this.#whyAlone() : undefined
+    this.#aloneMs = why === undefined ? 0 : this.#aloneMs + passedMs
     const { seeds, key, cluster, tcp, address } = problems.counts
     // A problem of one of these other kinds names the cause more exactly, so the silent seeds are not reported too.
-    if (this.#aloneMs < patienceMs || (seeds === 0 && key + cluster + tcp + address > 0)) return
-    problems.report(
-      {
-        kind: 'seeds',
-        subject: '',
+    if (why === undefined || this.#aloneMs < patienceMs || (seeds === 0 && key + cluster + tcp + address > 0)) return
+    problems.report({ kind: 'seeds', subject: '', ...why }, conditionLastsMs)
+  }
+
+  #checkListing(passedMs: number, isAlone: boolean): void {
+    this.#unlistedMs = this.#parts.seedResult() === 'unlisted' ? this.#unlistedMs + passedMs : 0
+    // The warning stays a problem only while the peer is alone.
+    if ((isAlone ? this.#unlistedMs % (eventLastsMs / 2) : this.#unlistedMs) !== patienceMs) return
+    this.#parts.reporter.report({
+      code: 'ERR_OPTION',
+      subject: 'not listed',
+      cause: 'this peer is not listed in queue.peers(), so other peers cannot find it there',
+      remedy: 'create new Dispatcher(peer, { queue }) with that queue, which lists it',
+    })
+  }
+
+  /** Undefined for a cluster of one. */
+  #whyAlone(): Pick<Finding, 'cause' | 'remedy'> | undefined {
+    const silent = this.#silent()
+    if (silent.length > 0) {
+      return {
         cause: `no seed answers, so this peer is alone: ${firstFew(silent)}`,
         remedy:
           'check the seeds, that their option address is not 127.0.0.1 on another machine, ' +
-          'and that firewalls pass TCP and UDP',
-      },
-      conditionLastsMs,
-    )
+          'that firewalls pass TCP and UDP, and that the MTU fits the path',
+      }
+    }
+    const result = this.#parts.seedResult()
+    if (result === 'failed') {
+      return { cause: 'the seed function fails or hangs, and this peer is alone', remedy: 'see the event error' }
+    }
+    if (result !== 'empty') return undefined
+    return {
+      cause: 'the seed function lists no address, so this peer is alone',
+      remedy: 'let it list all peers, also this one',
+    }
   }
 
   /** The seeds and their addresses, each with what is known of its silence. */
@@ -71,13 +99,10 @@ export class SeedCheck {
     const seeds = this.#parts.seeds()
     const listed = gossip.listedAddresses
     const others = listed.filter((address) => address !== gossip.name)
-    if (listed.length + seeds.length === 0 && gossip.hasSeedFunction) {
-      const namesakes = `other processes named ${gossip.name} count as this peer`
-      return [`the seed function has listed no other address (${namesakes}), or has failed: see the event error`]
-    }
     // a name that lists only this peer stands for a cluster of one
     if (listed.length > 0 && others.length === 0 && seeds.length <= 1) return []
     return [...new Set([...others, ...seeds])].flatMap((address) => {
+      if (transport.leadsHere?.(address) === true) return []
       // names of known peers and those from a function are not looked up
       const isLookedUp = transport.addressesOf !== undefined && !gossip.peer(address) && !listed.includes(address)
       if (isLookedUp && familyOf(parseAddress(address).host) === 0) {

@@ -1,12 +1,14 @@
 import t from 'tap'
-import type { TelepathineOptions } from '../../../lib/index.js'
-import type { OpenOptions, TransportHandlers } from '../../../lib/net/transport.js'
+import { Queue } from '../../../lib/queue/queue.js'
+import type { SeedFunction, TelepathineOptions } from '../../../lib/index.js'
+import type { LinkProgress, OpenOptions, TransportHandlers } from '../../../lib/net/transport.js'
 import { Diagnosis } from '../../../lib/peer/diagnosis/diagnosis.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { TelepathineError } from '../../../lib/common/errors.js'
 import { Simulation } from '../../../simulation/index.js'
 import { MemoryTransport, World } from '../../fixtures/world.js'
+import { warningsOf } from '../../fixtures/warnings.js'
 import { Logged } from '../fixtures/logged.js'
 
 async function simulated(peers: number, options: TelepathineOptions = {}, loss = 0) {
@@ -29,6 +31,21 @@ class FaultyTransport extends MemoryTransport {
   /** Addresses that datagrams and new connections do not reach. */
   readonly hidden = new Set<string>()
   addresses: readonly string[] | undefined
+  /** Larger frames are lost. */
+  frameBytesMax = Infinity
+  progress: LinkProgress = 'none'
+
+  progressOf(): LinkProgress {
+    return this.progress
+  }
+
+  leadsHere(address: string): boolean {
+    return address === 'self.internal:9000'
+  }
+
+  override sendFrame(to: string, parts: readonly Uint8Array[]): number {
+    return Buffer.concat(parts).length > this.frameBytesMax ? 0 : super.sendFrame(to, parts)
+  }
 
   override open(options: OpenOptions, handlers: TransportHandlers): Promise<{ host: string; port: number }> {
     this.handlers = handlers
@@ -49,7 +66,12 @@ class FaultyTransport extends MemoryTransport {
   }
 }
 
-function member(world: World, port: number, seeds: readonly string[] = [], options: TelepathineOptions = {}) {
+function member(
+  world: World,
+  port: number,
+  seeds: readonly string[] | SeedFunction = [],
+  options: TelepathineOptions = {},
+) {
   const [log, transport] = [new Logged(), new FaultyTransport(world)]
   return { log, transport, peer: world.peer(port, seeds, { logger: log, transport, ...options }).start() }
 }
@@ -75,18 +97,116 @@ t.test('a peer reports seeds that do not answer, until one does', async (t) => {
   const { log } = member(world, 9_001, [':9000'])
   const unknown = member(world, 9_002, ['app.internal:9000'])
   const single = member(world, 9_003, ['app.internal:9003'])
-  const empty = member(world, 9_004, (() => []) as never)
+  const empty = member(world, 9_004, () => [])
   single.transport.addresses = ['127.0.0.1']
   await world.run(20_000)
   t.match(log.warnings, [/no seed answers, so this peer is alone: 127.0.0.1:9000 \(nothing listens there\); check/])
   t.match(unknown.log.warnings, [/app.internal:9000 \(the name has no address in DNS\)/])
-  t.match(empty.log.warnings, [/listed no other address \(other processes named 127.0.0.1:9004 .*see the event error/])
+  t.match(empty.log.warnings, [/the seed function lists no address, so this peer is alone; let it list/])
   t.strictSame(single.log.warnings, [], 'a name that lists only this peer is a cluster of one')
   t.match(log.foundings, [/has founded a cluster: no answer from 127.0.0.1:9000, which it keeps trying/])
   member(world, 9_000)
   await world.run(6_000)
   t.match([log.warnings.length, log.infos], [1, [/over, .* no seed answers/]])
   await world.stop()
+})
+
+t.test('a peer whose seeds name only itself is quiet, also when it stops after a write', async (t) => {
+  for (const seeds of [[':9000'], () => [':9000'], () => ['self.internal:9000']]) {
+    const world = new World()
+    const { log, peer } = member(world, 9_000, seeds)
+    await world.run(20_000)
+    peer.map('m').set('key', 1)
+    await world.stop()
+    t.strictSame(log.warnings, [])
+  }
+})
+
+t.test('a failing seed function is reported as such, unless the peer stops', async (t) => {
+  const world = new World()
+  let isClosed = false
+  const seeds = (own: string) => async () => (isClosed ? Promise.reject(new Error('closed')) : [own])
+  const [running, stopping] = [member(world, 9_000, seeds(':9000')), member(world, 9_001, seeds(':9001'))]
+  running.peer.on('error', () => undefined)
+  await world.run(2_000)
+  isClosed = true
+  void stopping.peer.stop({ drainMS: 20_000 })
+  await world.run(22_000)
+  t.match(running.log.warnings, [/the seed function fails or hangs, .*; see the event error/])
+  t.strictSame(stopping.log.warnings, [])
+  await world.stop()
+})
+
+t.test('a peer warns if the queue that its seed function asks does not list it', async (t) => {
+  for (const listed of [[], ['127.0.0.1:9000']]) {
+    const world = new World()
+    const queue = new Queue('postgres:', { directory: { peers: async () => listed } } as never)
+    const { log } = member(world, 9_000, async () => (await queue.peers()).filter((name) => !name.endsWith(':9000')))
+    await warningsOf(() => world.run(45_000))
+    t.equal(log.warnings.length, 1 - listed.length)
+    for (const line of log.warnings) t.match(line, /not listed in queue.peers\(\).*; create new Dispatcher/)
+    await world.stop()
+  }
+})
+
+t.test('a peer reports keys or map entries that blocked TCP holds back, until they arrive', async (t) => {
+  for (const isShared of [false, true]) {
+    const { log, sim, peer, kinds } = await simulated(2)
+    sim.network.set({ streams: false })
+    const target = isShared ? peer(0).map('m') : peer(0)
+    target.set('large', new Uint8Array(5_000))
+    await sim.run(30_000)
+    t.match(log.warnings, [/heartbeats of .* arrive, but state .*; check that firewalls pass TCP .* MTU/])
+    t.strictSame(kinds(0, 1), ['tcp'])
+    sim.network.set({ streams: true })
+    await sim.run(40_000)
+    t.strictSame(kinds(0, 1), [])
+  }
+})
+
+t.test('a long transfer is no problem while parts of it arrive', async (t) => {
+  const world = new World()
+  const [a, b] = [member(world, 9_000), member(world, 9_001, [':9000'])]
+  await world.run(2_000)
+  a.transport.frameBytesMax = 1_400
+  b.transport.progress = 'receiving'
+  a.peer.set('large', new Uint8Array(5_000))
+  await world.run(30_000)
+  t.strictSame(b.log.warnings, [])
+  b.transport.progress = 'none'
+  await world.run(20_000)
+  t.match(b.log.warnings, [/heartbeats of 127.0.0.1:9000 arrive, but state/])
+  await world.stop()
+})
+
+t.test('the network is not blamed for state that a paused peer holds back', async (t) => {
+  const { log, sim, peer } = await simulated(2, { phi: { acceptablePauseMS: 60_000 } })
+  sim.network.set({ streams: false })
+  peer(0).set('large', new Uint8Array(5_000))
+  await sim.run(3_000)
+  sim.pause(0, 40_000)
+  await sim.run(35_000)
+  t.strictSame(log.warnings, [])
+})
+
+t.test('missed events are reported with their cause: a pause, the limit, or neither for certain', async (t) => {
+  const linesOf = async (isPaused: boolean, count: number, durationMS: number): Promise<string[]> => {
+    const { log, sim, peer } = await simulated(2, { maxEventBytes: 65_536 })
+    if (isPaused) sim.pause(1, 10_000)
+    else sim.network.set({ streams: false, datagrams: false })
+    await sim.run(6_000)
+    for (let i = 0; i < count; i++) {
+      peer(0).say('event', new Uint8Array(10_000), durationMS)
+      await sim.run(100)
+    }
+    await sim.run(2_000)
+    sim.network.set({ streams: true, datagrams: true })
+    await sim.run(10_000)
+    return log.warnings.filter((line) => /events of|dropped events/.test(line))
+  }
+  t.match(await linesOf(true, 1, 1_000), [/expired during a pause of this process; .* longer durationMS$/])
+  t.match(await linesOf(true, 12, 60_000), [/dropped events .* raise its maxEventBytes/])
+  t.match(await linesOf(false, 1, 1_000), [/expired before they arrived here, unless a burst/])
 })
 
 t.test('a peer reports blocked UDP, and the others learn of it and of its end', async (t) => {

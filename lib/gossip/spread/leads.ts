@@ -1,0 +1,50 @@
+import type { Member } from '../membership/member.js'
+import type { Mesh } from '../membership/mesh.js'
+import type { DigestEntry } from '../wire/digest.js'
+
+const leadsMax = 256
+
+/** A partner has more of a live peer's log than this peer. */
+export interface Lead {
+  readonly partner: string
+  readonly owner: string
+  /** The id of the log. */
+  readonly id: number
+  /** The version of the copy here. The lead ends when it changes. */
+  readonly version: number
+}
+
+/** Remembers one lead of each partner, so that the diagnosis can find a copy that stands still. */
+export class Leads {
+  readonly #mesh: Mesh
+  readonly #byPartner = new Map<string, Lead>()
+
+  constructor(mesh: Mesh) {
+    this.#mesh = mesh
+  }
+
+  get size(): number {
+    return this.#byPartner.size
+  }
+
+  /** A partner has reported how much it holds of a log. */
+  note({ name: partner }: Member, { id, max }: DigestEntry): void {
+    const owner = this.#mesh.withId(id)
+    // Only the owner is sure to hold all entries: other peers leave out those over their limits.
+    if (owner === undefined || max <= owner.maxVersion || !owner.isLive || owner === this.#mesh.self) return
+    const known = this.#byPartner.get(partner)
+    if (known === undefined ? this.#byPartner.size >= leadsMax : this.#stands(known)) return
+    this.#byPartner.set(partner, { partner, owner: owner.name, id, version: owner.maxVersion })
+  }
+
+  /** Returns the leads whose copies have not changed since, and forgets the others. */
+  standing(): Lead[] {
+    for (const [partner, lead] of this.#byPartner) if (!this.#stands(lead)) this.#byPartner.delete(partner)
+    return [...this.#byPartner.values()]
+  }
+
+  #stands({ partner, id, version }: Lead): boolean {
+    const owner = this.#mesh.withId(id)
+    return owner?.isLive === true && owner.maxVersion === version && this.#mesh.named(partner)?.isLive === true
+  }
+}

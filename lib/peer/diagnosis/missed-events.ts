@@ -1,0 +1,58 @@
+import type { Finding, Problem } from '../health/problems.js'
+import type { CheckParts } from './parts.js'
+
+/**
+ * Names the cause of missed events. The gap looks the same whether they expired or `maxEventBytes` dropped them. So the
+ * report waits for the next check, when a stall or a full log has shown.
+ */
+export class MissedEventCheck {
+  readonly #parts: CheckParts
+  readonly #problemsOf: (peer: string) => readonly Problem[]
+  readonly #senders = new Set<string>()
+
+  constructor(parts: CheckParts, problemsOf: (peer: string) => readonly Problem[]) {
+    this.#parts = parts
+    this.#problemsOf = problemsOf
+  }
+
+  add(sender: string): void {
+    this.#senders.add(sender)
+  }
+
+  check(): void {
+    for (const sender of this.#senders) {
+      this.#senders.delete(sender)
+      this.#parts.problems.report(this.#explain(sender))
+    }
+  }
+
+  #explain(sender: string): Finding {
+    const { gossip } = this.#parts
+    const isFull =
+      gossip.eventBytesOf(sender) >= gossip.config.maxEventBytes / 2 ||
+      this.#problemsOf(sender).some(({ subject }) => subject === 'maxEventBytes')
+    if (isFull) {
+      return {
+        kind: 'limit',
+        subject: 'missed events',
+        cause: `a limit is reached: ${sender} dropped events before they arrived here`,
+        remedy: 'say fewer events there, or raise its maxEventBytes',
+      }
+    }
+    const paused = [gossip.name, sender].find((peer) => this.#problemsOf(peer).some(({ kind }) => kind === 'stall'))
+    if (paused !== undefined) {
+      return {
+        kind: 'loss',
+        subject: 'expired events',
+        cause: `events of ${sender} expired during a pause of ${paused === sender ? 'that' : 'this'} process`,
+        remedy: 'avoid the pause, or give the events a longer durationMS',
+      }
+    }
+    return {
+      kind: 'loss',
+      subject: 'missed events',
+      cause: `events of ${sender} expired before they arrived here, unless a burst displaced them there`,
+      remedy: 'look for a pause or a network fault that outlasted their durationMS, and for a limit in the log there',
+    }
+  }
+}

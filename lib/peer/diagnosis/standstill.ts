@@ -1,0 +1,85 @@
+import { type CheckParts, conditionLastsMs, firstFew } from './parts.js'
+
+/** Repairs and the replacement of a dead connection take a few seconds. */
+const patienceMs = 15_000
+
+/** Something that this peer expects from another. */
+interface Wait {
+  /** The time without progress in which the other peer's heartbeats have arrived. */
+  ms: number
+  /** The other peer's latest heartbeat, and the time since. */
+  beat: number
+  silentMs: number
+  /** Whether the delay is known to be a fault. */
+  isFault: boolean
+}
+
+/**
+ * Finds peers whose heartbeats arrive while their data does not, as with blocked TCP or a wrong MTU. It sends nothing.
+ *
+ * Missing entries of a log are requested by datagram, so their absence is a fault. A request over the connection may
+ * wait behind a long upload. A missing answer therefore counts only once that connection has failed.
+ */
+export class StandstillCheck {
+  readonly #parts: CheckParts
+  readonly #waits = new Map<string, Wait>()
+
+  constructor(parts: CheckParts) {
+    this.#parts = parts
+  }
+
+  check(passedMs: number): void {
+    const { gossip, transport } = this.#parts
+    const awaited = gossip.awaited()
+    if (awaited === undefined || transport.progressOf === undefined) {
+      if (this.#waits.size > 0) this.#waits.clear()
+      return
+    }
+    const isReceiving = (peer: string): boolean => transport.progressOf?.(peer) === 'receiving'
+    const { leads, askedPeers } = awaited
+    const moving = new Set(leads.filter((it) => isReceiving(it.partner) || isReceiving(it.owner)).map(({ id }) => id))
+    const before = new Map(this.#waits)
+    const stuck = new Set<string>()
+    const follow = (key: string, peer: string, isFault: boolean): void => {
+      const wait = before.get(key) ?? { ms: 0, beat: 0, silentMs: 0, isFault }
+      this.#waits.set(key, wait)
+      wait.isFault ||= isFault
+      if (this.#isOverdue(wait, peer, passedMs)) stuck.add(peer)
+    }
+    this.#waits.clear()
+    for (const { partner, id, version } of leads) {
+      if (!moving.has(id)) follow(`${partner} ${id} ${version}`, partner, true)
+    }
+    for (const peer of askedPeers) if (!isReceiving(peer)) follow(peer, peer, transport.progressOf(peer) === 'failing')
+    if (stuck.size > 0) this.#report([...stuck])
+  }
+
+  /** A blocked process sends no heartbeats either, so only the time between regular heartbeats counts. */
+  #isOverdue(wait: Wait, peer: string, passedMs: number): boolean {
+    const { gossip } = this.#parts
+    const beat = gossip.peer(peer)?.beat ?? 0
+    wait.silentMs += passedMs
+    if (beat !== wait.beat) {
+      // An observer gets every second heartbeat.
+      wait.ms += Math.min(wait.silentMs, 2 * gossip.config.heartbeatIntervalMs + passedMs)
+      wait.silentMs = 0
+      wait.beat = beat
+    }
+    return wait.isFault && wait.ms >= patienceMs
+  }
+
+  #report(peers: readonly string[]): void {
+    const { gossip, problems } = this.#parts
+    // A log whose signature is refused stands still too, and that problem names the cause.
+    if (gossip.config.identified && problems.counts.key > 0) return
+    problems.report(
+      {
+        kind: 'tcp',
+        subject: '',
+        cause: `heartbeats of ${firstFew(peers)} arrive, but state and other large messages do not get through`,
+        remedy: 'check that firewalls pass TCP in both directions, and that the MTU fits the path, as in a tunnel',
+      },
+      conditionLastsMs,
+    )
+  }
+}
