@@ -77,7 +77,12 @@ export class Placement {
 
   /** Whether a host uses the store that counts. Only such hosts get shards. */
   counts({ store, place }: HostAdvert): boolean {
-    return store === this.store && (place === '' || this.#place === '' || place === this.#place)
+    return store === this.store && mayBeSame(place, this.#place)
+  }
+
+  /** The live hosts whose store differs from that of a host. */
+  strangersTo({ store, place }: HostAdvert): (HostAdvert & { readonly peer: string })[] {
+    return this.endpoints.map(advertOf).filter((other) => other.store !== store || !mayBeSame(other.place, place))
   }
 
   /** Whether a peer advertises a store, whichever that is. */
@@ -133,6 +138,10 @@ export interface HostAdvert {
 
 export function hostTags({ store, since, isReady, place }: HostAdvert): string[] {
   return [store, String(since), isReady ? '+' : '-', place]
+}
+
+function mayBeSame(place: string, other: string): boolean {
+  return place === '' || other === '' || place === other
 }
 
 function advertOf({ peer, offer }: Endpoint): HostAdvert & { readonly peer: string } {

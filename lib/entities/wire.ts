@@ -71,3 +71,8 @@ export function failed(code: ErrorCode, message: string): Reply {
 export function labelOf(type: string, key: string): string {
   return `${type} ${JSON.stringify(key)}`
 }
+
+/** Names a method in traces. The key is left out, because it may be private and has many values. */
+export function traceNameOf(type: string, method: string): string {
+  return `${type}.${method.replace('\0', '')}`
+}

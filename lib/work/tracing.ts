@@ -60,6 +60,14 @@ function endSpan(span: CallSpan | undefined, error: unknown): void {
   else span.ended(error)
 }
 
+/** What the client uses of a trace. */
+export type RequestTrace = Pick<CallTrace, 'bytes' | 'run' | 'attempted' | 'settled'>
+
+/** Whether a call or a handler may get a trace. Callers that must build a name for it ask first. */
+export function mayTrace(): boolean {
+  return calls.hasSubscribers || servings.hasSubscribers || isTraced()
+}
+
 /** Traces a call at its caller: as a span of OpenTelemetry, on the diagnostics channel, or both. */
 export class CallTrace {
   readonly #message: CallMessage
@@ -104,16 +112,26 @@ export class CallTrace {
     }
   }
 
-  /** Like {@link CallTrace.run}, for storing a job; the call is settled with the promise of its token. */
-  async follow(begin: () => Promise<string>): Promise<string> {
+  /** Like {@link CallTrace.run}, and settles the call with the promise. The result of an `enqueue` is its token. */
+  async follow<R>(begin: () => Promise<R>): Promise<R> {
     try {
       const result = await this.run(begin)
-      this.#span?.identified(result)
+      if (this.#message.kind === 'enqueue') this.#span?.identified(String(result))
       this.settled({ result }, () => undefined)
       return result
     } catch (error) {
       this.settled({ error }, () => undefined)
       throw error
+    }
+  }
+
+  /** The trace for one of several requests that make up this call. It carries the context, and settles nothing. */
+  forRequest(): RequestTrace {
+    return {
+      bytes: this.bytes,
+      run: (begin) => begin(),
+      attempted: (worker) => this.attempted(worker),
+      settled: (_, notify) => notify(),
     }
   }
 

@@ -25,7 +25,7 @@ t.test('a join moves at most 1.5/n of the shards, and only to the new host', asy
   }
 })
 
-t.test('a host with another queue or none gets no entities, says so, and can still call', async (t) => {
+t.test('a host with another queue or none gets no entities and can still call, and all hosts warn', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const other = await openQueue('memory:')
   const warnings = await warningsOf(async () => {
@@ -34,7 +34,11 @@ t.test('a host with another queue or none gets no entities, says so, and can sti
     cluster.add()
     await cluster.sim.run(500)
   })
-  t.match(warnings, [/hosts no entities of counter.*their queue/, /hosts no entities of counter/])
+  t.match(warnings.toSorted(), [
+    /serves the entities of counter, .*Either side may have the right states/,
+    /hosts no entities of counter, .*another queue. Either side/,
+    /hosts no entities of counter, .*a queue, which this one lacks. Either side/,
+  ])
   const owners = await cluster.until(
     Promise.all(
       keysOf(12).map((key, i) =>
@@ -121,7 +125,7 @@ t.test('a host with another queue stands by when the last host stops before its 
     await sim.run(3_000)
   })
   t.equal(await cluster.until(tea.add()), 3)
-  t.notMatch(warnings.join(), cluster.members[3]!.peer.name)
+  t.notMatch(warnings.join(), `${cluster.members[3]!.peer.name} hosts no entities`)
 })
 
 t.test('hosts with another queue or none stand by through a deploy during an outage', async (t) => {

@@ -15,6 +15,7 @@ import { Telepathine, type TelepathineError } from '../../lib/index.js'
 import { CallError, Dispatcher, openQueue } from '../../lib/work/index.js'
 import { traceBytesMax } from '../../lib/work/wire/call-message.js'
 import { decodeTrace, encodeTrace, stateBytesMax } from '../../lib/work/tracing.js'
+import { Cluster, counter } from '../entities/fixtures/cluster.js'
 import { Crew } from './fixtures/crew.js'
 
 const traceparent = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01'
@@ -468,4 +469,37 @@ t.test('malformed bytes decode to no trace context', async (t) => {
   t.equal(decodeTrace(new Uint8Array(25)), undefined, 'ids must not be all zeros')
   t.equal(decodeTrace(Buffer.concat([whole, Buffer.alloc(traceBytesMax)])), undefined, 'too long')
   t.equal(decodeTrace(Buffer.concat([whole, Buffer.from('\u0007')])), undefined, 'control characters')
+})
+
+t.test('calls of entities have spans at caller and host, also nested ones and those that wait in line', async (t) => {
+  const cluster = await Cluster.of(counter)
+  const finished = collected(t)
+  const entity = cluster.at(0).get('a')
+  await cluster.until(Promise.allSettled([entity.add(50), entity.relay(['b']), entity.fail()]))
+  const spans = await finished()
+  const pathOf = ({ name, kind, parentSpanContext }: ReadableSpan): string => {
+    const parent = spans.find((span) => span.spanContext().spanId === parentSpanContext?.spanId)
+    return `${parent === undefined ? name : pathOf(parent)} ${SpanKind[kind]}`
+  }
+  t.strictSame(spans.map((span) => `${pathOf(span)}: ${String(span.attributes['rpc.status_code'])}`).toSorted(), [
+    'counter.add CLIENT SERVER: OK',
+    'counter.add CLIENT: OK',
+    'counter.fail CLIENT SERVER: MINE',
+    'counter.fail CLIENT: ERR_HANDLER',
+    'counter.relay CLIENT SERVER CLIENT SERVER: OK',
+    'counter.relay CLIENT SERVER CLIENT: OK',
+    'counter.relay CLIENT SERVER: OK',
+    'counter.relay CLIENT: OK',
+  ])
+})
+
+t.test('the spans of a method that never returns end with an error', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1 })
+  const finished = collected(t)
+  await cluster.failure(cluster.at(0).get('a', { timeout: 500 }).hang())
+  await cluster.sim.run(31_000)
+  t.strictSame(
+    (await finished()).map(({ status }) => status.code),
+    [SpanStatusCode.ERROR, SpanStatusCode.ERROR],
+  )
 })

@@ -3,6 +3,7 @@ import { type Caller, stoppedError } from '../../work/client/caller.js'
 import type { DispatcherParts } from '../../work/dispatcher.js'
 import { CallError, RemoteError } from '../../work/errors.js'
 import { currentHandler } from '../../work/server/handler.js'
+import { CallTrace, mayTrace } from '../../work/tracing.js'
 import { readRecord } from '../../work/wire/error-record.js'
 import { pieceBytesMax } from '../../work/wire/frame.js'
 import { EncodedValue } from '../../work/wire/payload.js'
@@ -10,7 +11,7 @@ import { KeyLimit } from '../key-limit.js'
 import type { CallLimits } from '../options.js'
 import { pauseMs } from '../pause.js'
 import { Turn } from '../turn.js'
-import { Answer, Ask, type CallRequest, labelOf, moved, type Reply, servicesOf } from '../wire.js'
+import { Answer, Ask, type CallRequest, labelOf, moved, type Reply, servicesOf, traceNameOf } from '../wire.js'
 import { laneOf, type Routes } from './routes.js'
 import type { Placement } from '../placement.js'
 
@@ -67,7 +68,13 @@ export class Calls {
     return `the entities of ${this.#parts.type} were stopped on ${this.#parts.work.board.port.peer.name}`
   }
 
-  async call(key: string, method: string, args: unknown[], limits: CallLimits): Promise<unknown> {
+  call(key: string, method: string, args: unknown[], limits: CallLimits): Promise<unknown> {
+    const { work, type } = this.#parts
+    const trace = mayTrace() ? CallTrace.of(work.board.port.name, traceNameOf(type, method), 'request') : undefined
+    return trace?.follow(() => this.#call(key, method, args, limits, trace)) ?? this.#call(key, method, args, limits)
+  }
+
+  async #call(key: string, method: string, args: unknown[], limits: CallLimits, trace?: CallTrace): Promise<unknown> {
     const { timeoutMs, signal, detached } = limits
     const { work, caller, routes, placement } = this.#parts
     const { maxPending, maxPayloadBytes } = work.settings
@@ -118,13 +125,8 @@ export class Calls {
         if (timeout <= 0) throw new CallError('ERR_TIMEOUT', 'the call timed out before it was begun')
         let reply: Reply
         try {
-          reply = await caller.request<Reply>(this.service, request, {
-            target: route.peer,
-            select,
-            timeout,
-            signal,
-            detached,
-          })
+          const options = { target: route.peer, select, timeout, signal, detached }
+          reply = await caller.request<Reply>(this.service, request, options, trace?.forRequest())
         } catch (error) {
           if (!isUnreached(error)) throw this.#named(error, key, method)
           reply = moved

@@ -17,7 +17,7 @@ import {
 import type { CallSpec, OutgoingCall, ResultSink } from './outgoing.js'
 import { encodePayload, type Form, formOf } from '../wire/payload.js'
 import type { Switchboard } from '../wire/switchboard.js'
-import { callKind, CallTrace } from '../tracing.js'
+import { callKind, CallTrace, type RequestTrace } from '../tracing.js'
 import type { CallOptions, Gathered, GatherOptions, Selector, ValueStream, WorkerInfo } from '../types.js'
 import { ChunkStream } from './chunks.js'
 import { Gathering } from './gather.js'
@@ -47,13 +47,13 @@ export class Caller {
     return this.state === 'stopping' || (this.isAwaited && this.#board.port.stops.refusesStrayCalls)
   }
 
-  request<T>(name: string, input: unknown, options: CallOptions | undefined): Promise<T> {
+  request<T>(name: string, input: unknown, options: CallOptions | undefined, trace?: RequestTrace): Promise<T> {
     return new Promise<T>((resolve, reject) => {
       const settings = callSettings(options)
       if (settings.select === 'all') {
         throw new TelepathineError('ERR_OPTION', 'select must choose one worker; gather() calls all')
       }
-      this.#callOne(name, input, 0, settings, { done: resolve, failed: reject })
+      this.#callOne(name, input, 0, settings, { done: resolve, failed: reject, trace })
     })
   }
 
@@ -181,7 +181,7 @@ export class Caller {
     const dueAt = beganAt + timeoutMs
     const parent = parentOf(handler, flags, settings)
     const form = input instanceof EncodedInput ? input.form : formOf(input)
-    const trace = CallTrace.of(port.name, name, callKind(flags))
+    const trace = sink.trace ?? CallTrace.of(port.name, name, callKind(flags))
     const spec: CallSpec = {
       owner: this.limit,
       service: name,

@@ -7,12 +7,14 @@ import type { PieceReceiver } from '../wire/pieces.js'
 import type { AttemptFailure, AttemptHistory } from './retry.js'
 import type { Endpoint } from '../routing/roster.js'
 import type { PeerSession } from '../wire/session.js'
-import type { CallTrace } from '../tracing.js'
+import type { RequestTrace } from '../tracing.js'
 
 /** Receives the outcome of a call: either `done` or `failed`, once and last. */
 export interface ResultSink {
   /** Whether the call is lost as soon as its worker is declared dead, instead of waiting for the worker. */
   readonly endsWithSilence?: boolean
+  /** The trace of a layer's call that this request is a part of. */
+  readonly trace?: RequestTrace | undefined
   done(value: unknown): void
   failed(error: TelepathineError): void
   /** One of several values; `cost` is the credit that it holds until {@link Client.consumed}. */
@@ -57,7 +59,7 @@ export interface CallSpec {
   readonly signal: AbortSignal | undefined
   /** The handler that makes the call, which ends with it. */
   readonly parent: HandlerContext | undefined
-  readonly trace: CallTrace | undefined
+  readonly trace: RequestTrace | undefined
 }
 
 /** A call made by this peer, from its first attempt until it is settled. */

@@ -1,0 +1,32 @@
+import type { Report } from '../../common/warnings.js'
+import { type HostAdvert, noQueue, type Placement, standingBy } from '../placement.js'
+
+/**
+ * The warning of a host that has met hosts with another queue. The order of their starts decides which ones serve, so
+ * the warning calls neither queue the right one.
+ */
+export function otherQueueWarning(
+  name: string,
+  type: string,
+  own: HostAdvert,
+  placement: Placement,
+): Report | undefined {
+  const [other] = placement.strangersTo(own)
+  const isServing = placement.counts(own) && own.since !== standingBy
+  if (other === undefined && isServing) return undefined
+  const role = isServing ? `${name} serves the entities of ${type}` : `${name} hosts no entities of ${type}`
+  const difference =
+    other === undefined ? 'a former host had another queue' : `${other.peer} ${differenceOf(own, other)}`
+  return {
+    code: 'ERR_QUEUE',
+    subject: role,
+    cause: `${role}, and ${difference}. Either side may have the right states`,
+    remedy: 'check which queue has them, stop all hosts, and start them with that queue or with { host: false }',
+  }
+}
+
+function differenceOf(own: HostAdvert, other: HostAdvert): string {
+  if (other.store === noQueue) return 'is a host without a queue'
+  if (own.store === noQueue) return 'is a host with a queue, which this one lacks'
+  return `is a host with ${own.store === other.store ? 'another copy of the database' : 'another queue'}`
+}
