@@ -11,7 +11,7 @@ export interface SeedHint {
 }
 
 /**
- * What the latest call of the seed function has shown. `unlisted`: it has asked a queue that does not list this peer.
+ * What the latest calls of the seed function have shown. `unlisted`: it asks a queue that does not list this peer.
  * `failed` also stands for a first call that is under way.
  */
 export type SeedResult = 'addresses' | 'empty' | 'unlisted' | 'failed'

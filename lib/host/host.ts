@@ -352,9 +352,9 @@ export class Host {
     return [...new Set([...this.#seeds.of(this.#parts.gossip.name), ...(this.#calls?.listed ?? [])])]
   }
 
-  /** Undefined without a seed function. */
+  /** Undefined without a seed function, and during a stop. */
   get seedResult(): SeedResult | undefined {
-    return this.#calls?.result
+    return this.#calls?.isStopping === false ? this.#calls.result : undefined
   }
 
   /** A stop has begun, and the peer still runs. */

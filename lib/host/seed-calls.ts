@@ -8,6 +8,8 @@ import { lookEveryMs, retryMs } from './seed-lookups.js'
 
 /** A call of the seed function counts as failed if it has no result after this many further intervals. */
 const looksMax = 6
+/** The first calls may come before a dispatcher has listed the peer. */
+const unlistedCallsMin = 3
 
 /** What {@link SeedCalls} use of their host. */
 export interface SeedCallParts {
@@ -33,6 +35,8 @@ export class SeedCalls {
   readonly #parts: SeedCallParts
   /** The pending call of the seed function, and the number of regular calls that were skipped for it. */
   #call: { looks: number; isOutdated: boolean } | undefined
+  /** Calls in a row whose queue has not listed this peer. */
+  #unlistedCalls = 0
   #hasFailed = false
   #hasListed = false
   #isFinishing = false
@@ -97,7 +101,9 @@ export class SeedCalls {
     if (!Array.isArray(outcome)) return this.#fail(outcome.error)
     this.#hasFailed = false
     const isUnlisted = hints.length > 0 && ![outcome, ...hints.map(({ peers }) => peers)].flat().includes(name)
-    this.result = isUnlisted ? 'unlisted' : outcome.length + hints.length > 0 ? 'addresses' : 'empty'
+    this.#unlistedCalls = isUnlisted ? this.#unlistedCalls + 1 : 0
+    if (this.#unlistedCalls >= unlistedCallsMin) this.result = 'unlisted'
+    else this.result = outcome.length + hints.length > 0 ? 'addresses' : 'empty'
     this.listed = outcome.filter((address) => !seeds.isOwn(address, name))
     return this.#parts.found(this.listed)
   }
@@ -105,6 +111,7 @@ export class SeedCalls {
   #fail(cause: unknown): void {
     if (this.isStopping) return
     this.result = 'failed'
+    this.#unlistedCalls = 0
     if (this.#hasFailed) return
     this.#hasFailed = true
     this.#parts.failed(functionFailure(cause))

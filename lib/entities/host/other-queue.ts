@@ -28,5 +28,5 @@ export function otherQueueWarning(
 function differenceOf(own: HostAdvert, other: HostAdvert): string {
   if (other.store === noQueue) return 'is a host without a queue'
   if (own.store === noQueue) return 'is a host with a queue, which this one lacks'
-  return `is a host with ${own.store === other.store ? 'another copy of the database' : 'another queue'}`
+  return `is a host with ${own.store === other.store ? 'another copy of its database' : 'another queue'}`
 }

@@ -12,7 +12,7 @@ export interface CheckParts {
   readonly transport: Transport
   readonly problems: Problems
   readonly reporter: Reporter
-  /** Undefined without a seed function. */
+  /** Undefined without a seed function, and during a stop. */
   seedResult(): SeedResult | undefined
   /** Seeds, without this peer's own address. */
   seeds(): readonly string[]

@@ -114,13 +114,18 @@ export class PathCheck {
   }
 
   #checkUDP(): void {
-    const { gossip, problems } = this.#parts
+    const { gossip, transport, clock, problems } = this.#parts
     const { heartbeatIntervalMs } = gossip.config
     const patienceMs = (beats: number): number => Math.max(patienceMsMin, beats * heartbeatIntervalMs)
     const isSilent = this.#silentMs >= patienceMs(beatsWithoutAny)
     // a single datagram from the other side does not end the problem
     const msMin = patienceMs(isSilent || problems.counts.udp > 0 ? beatsWithoutAny : beatsWithOthers)
-    const mute = [...this.#unprovenMs].filter(([peer, ms]) => ms >= msMin && !this.#doubts.has(peer))
+    // A paused process answers over TCP no more than over UDP.
+    const hasTCP = (peer: string): boolean =>
+      !this.#doubts.has(peer) &&
+      gossip.peer(peer, clock.now())?.muteMs === 0 &&
+      transport.progressOf?.(peer) !== 'failing'
+    const mute = [...this.#unprovenMs].filter(([peer, ms]) => ms >= msMin && hasTCP(peer))
     // a wrong clock makes peers refuse datagrams that do arrive
     if (mute.length === 0 || problems.counts.clock > 0) return
     problems.report(

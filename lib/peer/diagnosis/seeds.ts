@@ -62,7 +62,7 @@ export class SeedCheck {
   #checkListing(passedMs: number, isAlone: boolean): void {
     this.#unlistedMs = this.#parts.seedResult() === 'unlisted' ? this.#unlistedMs + passedMs : 0
     // The warning stays a problem only while the peer is alone.
-    if ((isAlone ? this.#unlistedMs % (eventLastsMs / 2) : this.#unlistedMs) !== patienceMs) return
+    if ((isAlone ? this.#unlistedMs % (eventLastsMs / 2) : this.#unlistedMs) !== passedMs) return
     this.#parts.reporter.report({
       code: 'ERR_OPTION',
       subject: 'not listed',

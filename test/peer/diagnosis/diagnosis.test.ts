@@ -149,6 +149,32 @@ t.test('a peer warns if the queue that its seed function asks does not list it',
   }
 })
 
+t.test('a peer does not count as unlisted if its queue hangs after the first answer', async (t) => {
+  const world = new World()
+  let calls = 0
+  const peers = async () => (++calls === 1 ? [] : new Promise(() => undefined))
+  const queue = new Queue('postgres:', { directory: { peers } } as never)
+  const { log } = member(world, 9_000, () => queue.peers())
+  await world.run(20_000)
+  t.strictSame(log.warnings, [])
+  await world.stop()
+})
+
+t.test('UDP is not blamed for a peer that does not answer over TCP either', async (t) => {
+  const world = new World()
+  const options = { phi: { acceptablePauseMS: 60_000 } }
+  const [a, b] = [member(world, 9_000, [], options), member(world, 9_001, [':9000'], options)]
+  await world.run(2_000)
+  b.transport.hidden.add(a.peer.name)
+  b.transport.frameBytesMax = 0
+  a.transport.handlers?.unanswered?.(b.peer.name, 2_000)
+  await world.run(35_000)
+  t.strictSame(a.log.warnings, [])
+  b.transport.hidden.clear()
+  b.transport.frameBytesMax = Infinity
+  await world.stop()
+})
+
 t.test('a peer reports keys or map entries that blocked TCP holds back, until they arrive', async (t) => {
   for (const isShared of [false, true]) {
     const { log, sim, peer, kinds } = await simulated(2)
@@ -176,6 +202,7 @@ t.test('a long transfer is no problem while parts of it arrive', async (t) => {
   b.transport.progress = 'none'
   await world.run(20_000)
   t.match(b.log.warnings, [/heartbeats of 127.0.0.1:9000 arrive, but state/])
+  a.transport.frameBytesMax = Infinity
   await world.stop()
 })
 
