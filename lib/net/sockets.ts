@@ -14,6 +14,7 @@ import { Keyring } from './auth/keyring.js'
 import { defaultLimits, type SocketLimits } from './limits.js'
 import { AddressBook } from './address/address-book.js'
 import { Seal } from './auth/seal.js'
+import { closeWhenQuiet } from './tcp/listener.js'
 import { ConnectionPool } from './tcp/tcp.js'
 import {
   noTraffic,
@@ -51,6 +52,7 @@ export class SocketTransport implements Transport {
   #pool: ConnectionPool | undefined
   #datagrams: DatagramSocket | undefined
   #server: Server | undefined
+  #serverClosed: Promise<unknown> | undefined
   #portServer: PortServer | undefined
   #opening: Promise<{ host: string; port: number }> | undefined
   #closing: Promise<void> | undefined
@@ -140,6 +142,14 @@ export class SocketTransport implements Transport {
     })
   }
 
+  async stopListening(): Promise<void> {
+    const [server, pool] = [this.#server, this.#pool]
+    if (server === undefined || pool === undefined) return
+    await pool.connectKept()
+    await closeWhenQuiet(server)
+    await pool.sorted()
+  }
+
   renew(): void {
     this.#pool?.renew()
   }
@@ -200,6 +210,7 @@ export class SocketTransport implements Transport {
         this.#pool = pool
         this.#datagrams = datagrams
         this.#server = server
+        this.#serverClosed = new Promise((resolve) => server.once('close', resolve))
         return { host: address, port }
       } catch (error) {
         await datagrams?.close()
@@ -221,7 +232,7 @@ export class SocketTransport implements Transport {
     if (server === undefined) return
     // With a shared port, `close` is not awaited: that event waits for all connections, and the connections of the
     // user's server may outlast the peer.
-    const closed = portServer === undefined ? once(server, 'close') : undefined
+    const closed = portServer === undefined ? this.#serverClosed : undefined
     // Stop listening first, so that peers which dial now are refused and notice the end at once.
     server.close()
     const pending = pool?.close(lingerMs)

@@ -56,6 +56,13 @@ export interface Transport {
    * @internal
    */
   mayRun?(name: string): Promise<boolean>
+  /**
+   * Refuses new connections until `close`. Open connections, own dials and datagrams go on. Resolves when the accepted
+   * connections have reached their handlers, or have stayed silent for a moment. Never rejects.
+   *
+   * @internal
+   */
+  stopListening?(): Promise<void>
   /** Traffic since `open`. */
   readonly traffic: Readonly<Traffic>
   /** Open connections, including those still being established. */

@@ -55,6 +55,11 @@ export class Acceptor {
     this.#connections = new ConnectionLimit(limits)
   }
 
+  /** Whether a connection has yet to reach its handler. */
+  get hasPending(): boolean {
+    return this.#pending.size > 0
+  }
+
   accept(socket: Socket): void {
     const { server } = this.#handlers
     if (server !== undefined) return this.#detectShared(socket, server)

@@ -2,7 +2,8 @@ import { randomBytes } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { outsideRequest } from '../../common/async/context.js'
-import { deferred } from '../../common/async/wait.js'
+import { aliveTimers } from '../../common/async/timers.js'
+import { deferred, sleep } from '../../common/async/wait.js'
 import type { Pulse } from '../../common/time/pulse.js'
 import { StallWatch } from '../../common/time/stall-watch.js'
 import { Acceptor } from './acceptor.js'
@@ -39,6 +40,10 @@ const dialDelayMs = 300
 
 /** After a connection of this duration it is safe to dial again without a pause. */
 const lastingMs = 1_000
+
+/** The longest wait for new connections when the port closes, and the interval of its checks. */
+const settleMsMax = 500
+const settlePollMs = 5
 
 /** Turns of the event loop in which a process reads what has arrived on a connection, and then its end. */
 const endReadTurns = 3
@@ -112,6 +117,23 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
       if (this.#options.name > name) this.#deferDial(link)
       else this.#dial(link)
     }
+  }
+
+  /** Dials all kept peers now. Resolves when the dials have ended, or after a moment. */
+  connectKept(): Promise<void> {
+    const links = [...this.#links.all()].filter(({ kept }) => kept)
+    for (const link of links) this.#dialNow(link)
+    return this.#waitWhile(() => links.some(({ dialled }) => dialled !== undefined))
+  }
+
+  /** Resolves when the protocol of each accepted connection is known, or after a moment. */
+  sorted(): Promise<void> {
+    return this.#waitWhile(() => this.#acceptor.hasPending)
+  }
+
+  async #waitWhile(isPending: () => boolean): Promise<void> {
+    const until = performance.now() + settleMsMax
+    while (!this.#closing && isPending() && performance.now() < until) await sleep(aliveTimers, settlePollMs)
   }
 
   #deferDial(link: PeerLink): void {
