@@ -19,6 +19,7 @@ import { encodeSubject, membershipEntryMs } from './membership/membership-entry.
 import { Mesh } from './membership/mesh.js'
 import { LogSignature } from './signing/log-signature.js'
 import type { SignatureProvider } from './signing/signature-provider.js'
+import { closedKey } from './state/closed-key.js'
 import { isLibrarys, isPresence, isShared, Kind } from './state/entry.js'
 import type { Entry } from './state/entry.js'
 import { Expiry } from './state/expiry.js'
@@ -332,6 +333,7 @@ export class Gossip {
     this.#own.sent(Infinity)
     this.#leftAt = now
     this.#running = this.#leaving = this.#lastWrite = undefined
+    this.delete(closedKey, now)
   }
 
   /**
@@ -390,6 +392,16 @@ export class Gossip {
     const published = this.#space(peer)?.get(startKey, now)
     if (published !== undefined) return published.deadline - startLifetimeMs
     return this.#startedAt + (this.#running?.mesh.named(peer)?.identity.incarnation ?? 0) - this.incarnation
+  }
+
+  /** Announces that this peer refuses connections until it has left; see `state/closed-key.ts`. */
+  publishClosedPort(now: number): void {
+    this.#write(Kind.set, closedKey, noBytes, Infinity, now)
+  }
+
+  /** Whether a peer has announced that it refuses connections. */
+  hasClosedPort(peer: string): boolean {
+    return this.#space(peer)?.get(closedKey, this.#now) !== undefined
   }
 
   /** Whether any seed was added. */

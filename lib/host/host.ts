@@ -90,6 +90,7 @@ export class Host {
   /** The address that the first start has found. */
   #foundAddress: string | undefined
   #running = false
+  #isListening = false
   #incarnation = 0
   /** Live peers when they were last known, to rejoin through. */
   #knownPeers: readonly string[] = []
@@ -158,7 +159,7 @@ export class Host {
     }
     const name = formatAddress(bound.host, bound.port)
     log('%s begins incarnation %d', name, this.#incarnation)
-    this.#running = true
+    this.#running = this.#isListening = true
     gossip.start(name, this.#incarnation, clock.now(), {
       hasNewPort: port === 0,
       rejections: () => owner.rejections?.() ?? 0,
@@ -285,6 +286,17 @@ export class Host {
     while (gossip.hasTasks) runSlice()
   }
 
+  /** Closes the TCP port ahead of a stop. No peer can dial this one then, so it stays connected to all of them. */
+  async stopListening(): Promise<void> {
+    const { gossip, transport, clock } = this.#parts
+    if (!gossip.isMember || transport.stopListening === undefined) return
+    this.#isListening = false
+    gossip.publishClosedPort(clock.now())
+    transport.keep(gossip.peers('live'))
+    this.kick()
+    await transport.stopListening()
+  }
+
   /** Applies replaced keys or certificates. */
   renew(): void {
     const { gossip, clock, transport } = this.#parts
@@ -316,8 +328,9 @@ export class Host {
 
   /** Whether the process of a silent peer may still run. False if the transport cannot find out. */
   async mayRun(peer: string): Promise<boolean> {
-    const { transport } = this.#parts
-    return (await (transport.mayRun?.(peer) ?? transport.reaches?.(peer))?.catch(() => false)) === true
+    const { gossip, transport } = this.#parts
+    const accepts = await (transport.mayRun?.(peer) ?? transport.reaches?.(peer))?.catch(() => false)
+    return accepts === true || (this.#connected.has(peer) && gossip.hasClosedPort(peer))
   }
 
   /** Ticks the machine soon, after a command or a timer. Several calls in one turn of the event loop cause one tick. */
@@ -382,8 +395,10 @@ export class Host {
         if (this.#running) owner.linkUp(peer)
         this.#connected.add(peer)
       },
-      linkDown: (peer, how) => {
-        this.#connected.delete(peer)
+      linkDown: (peer, given) => {
+        // If a peer has closed its port, only the end of an open connection shows that its process is gone.
+        const wasConnected = this.#connected.delete(peer)
+        const how = given === 'refused' && !wasConnected && gossip.hasClosedPort(peer) ? 'unreachable' : given
         feed((now) => gossip.linkDown(peer, how, now))
         if (this.#running) owner.linkDown(peer, how)
       },
@@ -409,14 +424,16 @@ export class Host {
     this.#performing = true
     try {
       const { links, drops, sends, notices } = gossip.drain()
-      if (links) transport.keep(links)
+      if (this.#isListening) {
+        if (links) transport.keep(links)
+      } else if (links || notices.some(isOfMembership)) transport.keep(gossip.peers('live'))
       for (const peer of drops) if (!this.#connected.has(peer) || owner.keepsLink?.(peer) !== true) this.drop(peer)
       for (const { to, via, parts } of sends) {
         if (sent.hasSubscribers) this.#publish(sent, to, via, parts)
         if (via === 'datagram') transport.sendDatagram(to, parts)
         else gossip.backlog(to, transport.sendFrame(to, parts), clock.now())
       }
-      if (this.#snapshot && notices.some(({ kind }) => kind.startsWith('peer:'))) this.#snapshot.touch()
+      if (this.#snapshot && notices.some(isOfMembership)) this.#snapshot.touch()
       if (notices.length > 0) owner.notices(notices)
     } finally {
       // Also after an exception: otherwise this peer would never perform an effect again.
@@ -449,6 +466,10 @@ export class Host {
       })
     }
   }
+}
+
+function isOfMembership({ kind }: Notice): boolean {
+  return kind.startsWith('peer:')
 }
 
 /** A socket or a tick keeps the async context of the request that caused it. Listeners must not run in that context. */

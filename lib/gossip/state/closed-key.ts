@@ -1,0 +1,5 @@
+/**
+ * The key of a peer that has closed its TCP port, and still finishes its work. A refused dial is then no proof that its
+ * process is gone.
+ */
+export const closedKey = '\0vclosed'
