@@ -135,7 +135,9 @@ export class PathCheck {
   }
 
   #isAlive(peer: string): boolean {
-    return this.#parts.gossip.peer(peer)?.state === 'alive'
+    const { gossip } = this.#parts
+    // A stopping peer may refuse connections on purpose.
+    return gossip.peer(peer)?.state === 'alive' && !gossip.hasClosedPort(peer)
   }
 }
 
