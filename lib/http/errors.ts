@@ -63,8 +63,28 @@ export function refusalOf(error: unknown): Refusal {
     return new Refusal(500, 'ERR_INTERNAL', 'internal error; see the log of this peer')
   }
   const { code } = error
-  const status = isInvalid(error) ? 422 : statuses[code]
+  const status = statusOf(error)
   return new Refusal(status, code, messageOf(error), headersOf(status, error as CallDetails), detailsOf(error))
+}
+
+/** As {@link refusalOf}, for a request that has already changed something. */
+export function refusalAfterChange(error: unknown): Refusal {
+  const refusal = refusalOf(error)
+  if (!invitesRetry(refusal.status)) return refusal
+  return new Refusal(502, refusal.code, refusal.message, {}, { ...refusal.details, maybeExecuted: true })
+}
+
+function statusOf(error: TelepathineError & CallDetails): number {
+  if (isInvalid(error)) return 422
+  // A queue may have stored a write whose answer is missing, unless the error says otherwise.
+  const { code, maybeExecuted = code === 'ERR_QUEUE' } = error
+  const status = statuses[code]
+  return maybeExecuted === true && (invitesRetry(status) || code === 'ERR_NO_WORKER') ? 502 : status
+}
+
+/** Proxies and clients repeat a request after these statuses, so nothing of it may have begun. */
+function invitesRetry(status: number): boolean {
+  return status === 429 || status === 503
 }
 
 /** Whether a handler rejected its input. */
@@ -80,7 +100,7 @@ interface CallDetails {
 }
 
 function headersOf(status: number, { retryAfterMs: knownMs }: CallDetails): Readonly<Record<string, string>> {
-  if (status !== 429 && status !== 503) return {}
+  if (!invitesRetry(status)) return {}
   return { 'retry-after': String(Math.ceil((typeof knownMs === 'number' ? knownMs : retryAfterMs) / 1_000)) }
 }
 

@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { ErrorCode } from '../../lib/common/errors.js'
 import { TelepathineError } from '../../lib/index.js'
-import { refusalOf, Refusal } from '../../lib/http/errors.js'
+import { refusalAfterChange, refusalOf, Refusal } from '../../lib/http/errors.js'
 import { CallError, RemoteError } from '../../lib/work/errors.js'
 
 const remote = (code?: string) => {
@@ -67,4 +67,18 @@ t.test('errors without a code are 500 without details; refusals are unchanged', 
   t.match(refusalOf('nothing'), { status: 500 })
   const refusal = new Refusal(418, 'X', 'y')
   t.equal(refusalOf(refusal), refusal)
+})
+
+t.test('a request that may have run gets 502 in place of a status that invites a retry', async (t) => {
+  for (const code of ['ERR_STOPPED', 'ERR_DRAINING', 'ERR_OVERLOAD', 'ERR_BUSY', 'ERR_NO_WORKER'] as const) {
+    const { status, headers, body } = refusalOf(new CallError(code, 'x', { maybeExecuted: true }))
+    t.strictSame([status, headers, body], [502, {}, { code, message: 'x', maybeExecuted: true }])
+  }
+})
+
+t.test('ERR_QUEUE is 503 only if nothing of the request was sent', async (t) => {
+  const unsent = Object.assign(new TelepathineError('ERR_QUEUE', 'x'), { maybeExecuted: false })
+  t.equal(refusalOf(unsent).status, 503)
+  t.match(refusalOf(new TelepathineError('ERR_QUEUE', 'x')), { status: 502, code: 'ERR_QUEUE' })
+  t.match(refusalAfterChange(unsent), { status: 502, code: 'ERR_QUEUE' })
 })
