@@ -159,7 +159,7 @@ class Task {
   explain(error: unknown): unknown {
     const { target } = this.#options
     if (!(error instanceof TelepathineError) || error.code !== 'ERR_NO_WORKER') return error
-    if (!this.#isAway(this.#name, target)) return error
+    if (refusalOf(error).status !== 404 || !this.#isAway(this.#name, target)) return error
     return new Refusal(503, error.code, `${error.message} at the moment`, { 'retry-after': '1' })
   }
 

@@ -1,6 +1,6 @@
 import type { DeadJob, Dispatcher, JobInfo, RemoteError } from '../../work/index.js'
 import { beginSettings } from '../../work/options.js'
-import { refusalOf, Refusal } from '../errors.js'
+import { refusalAfterChange, refusalOf, Refusal } from '../errors.js'
 import { integer, type Exchange } from '../exchange.js'
 import { preview } from '../live/preview.js'
 import { listPieces } from '../json-pieces.js'
@@ -53,7 +53,11 @@ export function queueRoutes(work: Dispatcher): Route[] {
         const name = exchange.parameter('name')
         const { isPaused, perSecond } = beginSettings((await exchange.body()) as object)
         if (perSecond !== undefined) await work.limit(name, perSecond)
-        if (isPaused !== undefined) await (isPaused ? work.pause(name) : work.resume(name))
+        try {
+          if (isPaused !== undefined) await (isPaused ? work.pause(name) : work.resume(name))
+        } catch (error) {
+          throw perSecond === undefined ? error : refusalAfterChange(error)
+        }
         exchange.empty(204)
       },
     },
@@ -126,8 +130,12 @@ async function retryAll(work: Dispatcher, name: string): Promise<number> {
     const tokens = letters.map(({ token }) => token).filter((token) => !tried.has(token))
     if (tokens.length === 0) return count
     for (const token of tokens) tried.add(token)
-    count += (await Promise.all(tokens.map((token) => work.retry(token)))).filter(Boolean).length
-    if (tried.size >= most) return count
-    letters = await work.dead(name, { large: false })
+    try {
+      count += (await Promise.all(tokens.map((token) => work.retry(token)))).filter(Boolean).length
+      if (tried.size >= most) return count
+      letters = await work.dead(name, { large: false })
+    } catch (error) {
+      throw refusalAfterChange(error)
+    }
   }
 }
