@@ -179,7 +179,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     // Clients of a shared server never count as local: behind a proxy, remote clients arrive from loopback.
     const isLocal = this.#server === undefined && isLoopback(bind)
     if (http) this.#http = await serveHTTP(this.peerPort, { ...http, isLocal })
-    this.#server?.take(http?.path, this.#http)
+    this.#server?.take(this.peerPort, http?.path, this.#http)
     this.#name = await this.host.start(this.#port, signal).catch((error: unknown) => {
       throw this.#server?.failed(error) ?? error
     })
@@ -206,6 +206,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
 
   drain(): void {
     this.#http?.drain()
+    this.#server?.drain()
   }
 
   get stops(): StopRegistry {

@@ -7,7 +7,7 @@ import { refusalOf, Refusal } from './errors.js'
 import { Exchange } from './exchange.js'
 import { Guard, type GuardOptions } from './guard.js'
 import { toJSON } from './json.js'
-import type { Routes } from './routes.js'
+import type { Route, Routes } from './routes.js'
 
 const log = createDebug('telepathine:http')
 
@@ -24,6 +24,8 @@ export interface GatewayOptions extends GuardOptions {
   readonly webSockets?: ReadonlyMap<string, UpgradeHandler>
   /** Time without progress after which a connection is closed. Default 60 s. */
   readonly idleMs?: number
+  /** Called when a route is about to answer a request. */
+  readonly begun?: (route: Route, response: ServerResponse) => void
 }
 
 /**
@@ -132,6 +134,11 @@ export class Gateway {
     socket.resume()
   }
 
+  /** The last unfinished response of each open connection. */
+  responses(): ServerResponse[] {
+    return [...this.#busy].flatMap(([socket, response]) => (socket.destroyed ? [] : response))
+  }
+
   /** Answers a request that another server has received. The connection stays with that server. */
   handle(request: IncomingMessage, response: ServerResponse): void {
     // HTTP/2 has another name for it
@@ -147,6 +154,7 @@ export class Gateway {
    */
   drain(): void {
     this.#isDraining = true
+    for (const response of this.responses()) if (!response.headersSent) response.shouldKeepAlive = false
   }
 
   /**
@@ -234,6 +242,7 @@ export class Gateway {
     const { path, query } = target
     if ('route' in match) {
       this.#guard.checkAccess(request, match.route)
+      this.#options.begun?.(match.route, response)
       const parameters = { path: match.parameters, query: new URLSearchParams(query), root: this.#options.path }
       return match.route.answer(new Exchange(request, response, parameters, maxBodyBytes))
     }

@@ -11,6 +11,7 @@ import { entityFamilies } from '../metrics/entities.js'
 import { queueFamilies } from '../metrics/queue.js'
 import { workFamilies } from '../metrics/work.js'
 import type { HTTPService } from '../peer/serving/http.js'
+import { PortCloser } from '../peer/serving/port-closer.js'
 import type { PeerPort } from '../peer/port.js'
 import { type Dispatcher, dispatcherOf } from '../work/dispatcher.js'
 import { Switchboard } from '../work/wire/switchboard.js'
@@ -20,7 +21,7 @@ import { QueuePoller } from './queue-poller.js'
 import { Gateway, type UpgradeHandler } from './gateway.js'
 import { Guard, type GuardOptions } from './guard.js'
 import { LiveFeed } from './live/feed.js'
-import { routesOf } from './routes.js'
+import { type Route, routesOf } from './routes.js'
 import { entityRoutes } from './routes/entities.js'
 import { eventRoutes } from './routes/events.js'
 import { jobRoutes } from './routes/jobs.js'
@@ -56,6 +57,8 @@ export class HTTPServer implements HTTPService {
   readonly #offs: (() => void)[] = []
   readonly #work: Dispatcher
   readonly #closing = new AbortController()
+  /** The requests that a stop with `grace` waits for. */
+  readonly #awaited = new WeakSet<ServerResponse>()
   #isDraining = false
 
   constructor(port: PeerPort, options: HTTPServerOptions) {
@@ -70,6 +73,7 @@ export class HTTPServer implements HTTPService {
     this.#feed = new LiveFeed({ port, members: this.#members, queue })
     this.#offs.push(
       measure(port, queue),
+      port.stops.add({ needsCalls: () => this.#gateway.responses().some((each) => this.#awaited.has(each)) }),
       routes.add([
         ...pageRoutes({
           members: this.#members,
@@ -96,7 +100,15 @@ export class HTTPServer implements HTTPService {
       ]),
     )
     const live: UpgradeHandler = (request, socket, head, guard) => this.#feed.accept(request, socket, head, guard)
-    this.#gateway = new Gateway({ ...options, routes, webSockets: new Map([['/live', live]]) })
+    const begun = (route: Route, response: ServerResponse): void => this.#begun(port, route, response)
+    this.#gateway = new Gateway({ ...options, routes, begun, webSockets: new Map([['/live', live]]) })
+  }
+
+  /** Reads that arrive during the grace neither prolong it nor close the port: monitors poll, and proxies repeat them. */
+  #begun(port: PeerPort, { method, gives }: Route, response: ServerResponse): void {
+    if (method !== 'GET') PortCloser.of(port).requested()
+    else if (port.stops.isFinishing || gives?.[200]?.type === 'text/event-stream') return
+    this.#awaited.add(response)
   }
 
   accept(socket: Socket, head: Uint8Array): void {

@@ -100,6 +100,7 @@ export interface PortParts {
     mayRun(peer: string): Promise<boolean>
     drop(peer: string): void
     refreshSeeds(): void
+    stopListening(): Promise<void>
   }
   isStarting(): boolean
   rejected(from: string, reason: string): void
@@ -316,6 +317,11 @@ export class PeerPort {
   /** Calls the seed function ahead of its time, because its result may have changed. */
   refreshSeeds(): void {
     this.#parts.host.refreshSeeds()
+  }
+
+  /** Refuses new TCP connections until the next start. The peer then dials the other peers itself. Never rejects. */
+  stopListening(): Promise<void> {
+    return this.#parts.host.stopListening()
   }
 
   /** Counts and reports input that makes no sense. */

@@ -16,6 +16,8 @@ export interface StopSteps {
    * Whether the layer has unfinished work that runs outside a handler, such as a web request, and so may make any call.
    */
   needsCalls?(): boolean
+  /** No layer has unfinished work. The grace goes on if this step makes the layer busy, and the step then recurs. */
+  idle?(): void
   /** The grace is over: aborts the work that runs, and returns the rest to its senders. */
   abort?(): void
   /** Passes on the state that outlives this peer. The peer waits at most `limitMs`. */
@@ -89,7 +91,10 @@ export class StopRegistry {
     while (!isOver()) {
       yield sleep(this.#clock, pollMs)
       if (this.#needsCalls()) this.#neededCallsAt = this.#clock.now()
-      else if (![...this.#layers].some((layer) => layer.isBusy?.())) break
+      else if (!this.#isBusy()) {
+        for (const layer of this.#layers) layer.idle?.()
+        if (!this.#isBusy()) break
+      }
     }
     for (const layer of this.#layers) layer.abort?.()
   }
@@ -106,6 +111,10 @@ export class StopRegistry {
   /** Kills the processes of all layers, and returns the promises of their exits. */
   kill(): Promise<unknown>[] {
     return this.#each((layer) => layer.kill?.())
+  }
+
+  #isBusy(): boolean {
+    return [...this.#layers].some((layer) => layer.isBusy?.())
   }
 
   #needsCalls(): boolean {

@@ -3,21 +3,16 @@ import { Agent, createServer, request } from 'node:http'
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { buildPage, complaints, openBrowser } from '../dashboard/fixtures/browser.js'
-import { readPage } from '../fixtures/markdown.js'
-import { runProxy, without } from '../fixtures/proxy.js'
+import { guideConfig, runProxy, without } from '../fixtures/proxy.js'
 import { freePorts } from '../fixtures/script.js'
 
 const host = 'cluster.example'
 const token = 'token-of-the-tests'
 const options = { http: { hosts: [host], token } }
 
-/** The configuration of a proxy in the guide, for other ports. */
-async function configured(language: string, peers: readonly Telepathine[]) {
-  const port = await freePorts(1)
-  const block = readPage('docs/http.md').blocks.find((each) => each.language === language)
-  const places = new Map([['8080', port], ...peers.map((peer, i) => [`900${i}`, peer.port] as const)])
-  const config = (block?.code ?? '').replaceAll(/\b(8080|900\d)\b/g, (shown) => String(places.get(shown)))
-  return { port, config }
+function configured(language: string, peers: readonly Telepathine[]) {
+  const ports = peers.map(({ port }) => port)
+  return guideConfig('docs/http.md', language, ports)
 }
 
 async function peersFor(t: Test, count: number): Promise<Telepathine[]> {
@@ -128,7 +123,7 @@ for (const [program, folder] of programs) {
     }
     const clients = [client(), client()]
     for (const peer of peers) {
-      await peer.stop({ drainMS: 3_000 })
+      await peer.stop({ drainMS: 3_000, grace: 20_000 })
       const [other] = peers.filter((each) => each !== peer) as [Telepathine]
       // the balancer uses it again once an event comes from it; until then the other one must stay
       const isUsed = new Promise<void>((resolve) => {

@@ -1,6 +1,7 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { HTTPService } from './http.js'
+import type { ServerRequests } from './server-requests.js'
 
 type Upgrade = [request: IncomingMessage, socket: Socket, head: Buffer]
 type UpgradeCallback = (request: IncomingMessage) => boolean
@@ -14,14 +15,14 @@ export class Mount {
   /** The server's event for a socket that carries requests: `connection`, or `secureConnection` with TLS. */
   readonly #connection: string
   readonly #emit: (name: string, ...values: unknown[]) => boolean
-  readonly #taken: (response: ServerResponse) => void
+  readonly #requests: ServerRequests
   #path = ''
   #service: HTTPService | undefined
   #shouldUpgrade: UpgradeCallback | undefined
 
-  /** @param taken called for each request that the server does not emit */
-  constructor(server: Server, isSecure: boolean, taken: (response: ServerResponse) => void) {
-    this.#taken = taken
+  /** @param requests is informed of each request that the server does not emit */
+  constructor(server: Server, isSecure: boolean, requests: ServerRequests) {
+    this.#requests = requests
     this.#server = server
     this.#connection = isSecure ? 'secureConnection' : 'connection'
     this.#emit = server.emit.bind(server)
@@ -49,7 +50,7 @@ export class Mount {
     if (!isOwn) return false
     // Node.js has already sent `100 Continue` before it emits `request`, so the service must not send it again.
     if (name === 'request') delete request.headers.expect
-    this.#taken(response)
+    this.#requests.addOfPeer(response)
     service.handle(request, response)
     return true
   }
@@ -69,6 +70,7 @@ export class Mount {
   }
 
   #takeUpgrade(service: HTTPService | undefined, ...values: Upgrade): boolean {
+    this.#requests.markUsed(values[0].socket)
     if (service !== undefined && isWebSocket(values[0])) service.upgrade(...values)
     else if (service !== undefined || this.#server.listenerCount('upgrade') === 1) this.#ignoreUpgrade(...values)
     else return false

@@ -51,6 +51,11 @@ export class ServerClients {
     return count
   }
 
+  /** Whether a connection has not sent its first bytes. */
+  get hasUndetected(): boolean {
+    return this.#undetected.size > 0
+  }
+
   open(): void {
     this.#isOpen = true
     this.#emptied = undefined

@@ -1,4 +1,4 @@
-import type { Server, ServerResponse } from 'node:http'
+import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Http2Stream, IncomingHttpHeaders } from 'node:http2'
 import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
@@ -14,22 +14,40 @@ const requestEvents = new Set(['request', 'checkContinue', 'checkExpectation'])
 export class ServerRequests {
   /** The open responses on each connection of HTTP/1. An idle or upgraded connection has none. */
   readonly #responses = new Map<Socket, Set<ServerResponse>>()
-  /** Responses of the peer's own routes, which a stop does not wait for. */
+  /** Responses of the peer's own routes. Their own layer decides whether a stop waits for them. */
   readonly #ofPeer = new WeakSet<ServerResponse>()
   readonly #streams = new Set<Http2Stream>()
   /** The streams of `EventSource` clients. */
   readonly #sources = new Set<Http2Stream>()
+  /** The TCP sockets that have yet to carry their first request. */
+  readonly #unused = new Set<Socket>()
+  #isDraining = false
   #isClosing = false
 
-  constructor(server: Server, isSecure: boolean) {
+  /** @param requested called for each request and upgrade that is not for the peer's own routes */
+  constructor(server: Server, isSecure: boolean, requested: () => void) {
     const connection = isSecure ? 'secureConnection' : 'connection'
     const emit: (name: string, ...values: unknown[]) => boolean = server.emit.bind(server)
     server.emit = (name: string, ...values: unknown[]) => {
-      if (requestEvents.has(name)) this.#addResponse(values[1] as ServerResponse)
-      else if (name === connection) this.#addConnection(values[0] as Socket)
-      else if (name === 'stream') this.#addStream(values[0] as Http2Stream, values[1] as IncomingHttpHeaders)
+      if (name === 'connection' && !this.#responses.has(values[0] as Socket)) this.#addUnused(values[0] as Socket)
+      if (requestEvents.has(name)) {
+        requested()
+        this.#addResponse(values[1] as ServerResponse)
+      } else if (name === connection) this.#addConnection(values[0] as Socket)
+      else if (name === 'stream') {
+        requested()
+        this.#addStream(values[0] as Http2Stream, values[1] as IncomingHttpHeaders)
+      } else if (name === 'upgrade' || name === 'connect') {
+        requested()
+        this.markUsed((values[0] as IncomingMessage | undefined)?.socket)
+      }
       return emit(name, ...values)
     }
+  }
+
+  /** Whether the first request of a connection may be on its way. */
+  get hasUnused(): boolean {
+    return this.#unused.size > 0
   }
 
   /** The number of open requests. */
@@ -45,14 +63,28 @@ export class ServerRequests {
     this.#addResponse(response)
   }
 
+  /** A connection has carried a request. */
+  markUsed(socket: Socket | undefined): void {
+    if (socket && this.#unused.size > 0) this.#unused.delete(tcpSocketOf(socket))
+  }
+
   open(): void {
     this.#isClosing = false
+  }
+
+  /** Answers with `Connection: close`. Idle connections stay open, because a request may be on its way. */
+  drain(): void {
+    this.#isDraining = true
+    for (const responses of this.#responses.values()) announceClose([...responses].at(-1))
+  }
+
+  endDrain(): void {
+    this.#isDraining = false
   }
 
   /** Closes the idle and upgraded connections, and every other connection after its last response. */
   close(): void {
     this.#isClosing = true
-    for (const responses of this.#responses.values()) announceClose([...responses].at(-1))
     // Waits two turns, so that requests that have arrived are read, and other layers can send their last packets.
     setImmediate(() =>
       setImmediate(() => {
@@ -64,11 +96,16 @@ export class ServerRequests {
 
   /** Cuts off the open requests, and the connections whose clients do not read. */
   abort(): void {
-    for (const stream of this.#streams) stream.destroy()
+    for (const each of [...this.#streams, ...this.#sources]) each.destroy()
     for (const [socket, responses] of this.#responses) {
       if (this.#countOfUser(responses) > 0) socket.destroy()
       else if (responses.size === 0) setImmediate(() => socket.destroy())
     }
+  }
+
+  #addUnused(socket: Socket): void {
+    this.#unused.add(socket)
+    socket.once('close', () => this.#unused.delete(socket))
   }
 
   #addConnection(socket: Socket): void {
@@ -81,11 +118,12 @@ export class ServerRequests {
   #addResponse(response: ServerResponse): void {
     // test tools emit requests that have no connection
     const socket = (response as Partial<ServerResponse> | undefined)?.req?.socket
+    this.markUsed(socket)
     const responses = socket && this.#responses.get(socket)
     if (socket === undefined || responses === undefined || isOfEventSource(response.req.method, response.req.headers))
       return
     responses.add(response)
-    if (this.#isClosing) announceClose(response)
+    if (this.#isDraining || this.#isClosing) announceClose(response)
     response.on('close', () => {
       responses.delete(response)
       this.#closeIfIdle(socket)
@@ -94,17 +132,27 @@ export class ServerRequests {
 
   #addStream(stream: Http2Stream, headers: IncomingHttpHeaders): void {
     const streams = isOfEventSource(headers[':method'], headers) ? this.#sources : this.#streams
+    const { session } = stream
+    this.markUsed(session?.socket)
+    // The client may have sent further requests together with this one.
+    if (this.#isClosing) setImmediate(() => session?.close())
     streams.add(stream)
     stream.once('close', () => streams.delete(stream))
   }
 
   #closeIfIdle(socket: Socket): void {
-    if (this.#isClosing && this.#responses.get(socket)?.size === 0) socket.destroySoon()
+    if (!this.#isClosing || this.#unused.has(tcpSocketOf(socket))) return
+    if (this.#responses.get(socket)?.size === 0) socket.destroySoon()
   }
 
   #countOfUser(responses: ReadonlySet<ServerResponse>): number {
     return responses.size === 0 ? 0 : [...responses].filter((response) => !this.#ofPeer.has(response)).length
   }
+}
+
+/** Node.js has no public way from a TLS socket to the socket below it. */
+function tcpSocketOf(socket: Socket): Socket {
+  return (Reflect.get(socket, '_parent') as Socket | null | undefined) ?? socket
 }
 
 /** A response to an `EventSource` never ends, and its client reconnects. So a stop does not wait for it. */

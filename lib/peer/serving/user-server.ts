@@ -10,6 +10,7 @@ import type { PortServer } from '../../net/transport.js'
 import { FastifyApp } from './fastify.js'
 import type { HTTPService } from './http.js'
 import { Mount } from './mount.js'
+import { PortCloser } from './port-closer.js'
 import { ServerClients } from './server-clients.js'
 import { ServerRequests } from './server-requests.js'
 import type { PeerPort } from '../port.js'
@@ -39,6 +40,7 @@ export class UserServer implements PortServer {
   /** A peer listens for this server, or is about to. */
   #isTaken = false
   #mount: Mount | undefined
+  #closer: PortCloser | undefined
 
   /** Returns the only object for a server: a later peer may use the same server again. */
   static of(server: SharedServer): UserServer {
@@ -51,7 +53,7 @@ export class UserServer implements PortServer {
     this.#server = server
     this.#isSecure = server instanceof TLSServer
     this.#clients = new ServerClients(server as HTTPServer)
-    this.#requests = new ServerRequests(server as HTTPServer, this.#isSecure)
+    this.#requests = new ServerRequests(server as HTTPServer, this.#isSecure, () => this.#closer?.requested())
     this.#fastify = FastifyApp.attach(server as HTTPServer, () => this.#address)
     if ('updateSettings' in server) server.on('session', (session) => this.#addSession(session))
     this.#replaceMethods()
@@ -62,14 +64,13 @@ export class UserServer implements PortServer {
    *
    * @throws TelepathineError `ERR_OPTION` if the server listens already, or belongs to another peer
    */
-  take(path = '', routes?: HTTPService): void {
+  take(port: PeerPort, path = '', routes?: HTTPService): void {
     checkIdle(this.#server)
     if (this.#isTaken) throw alreadyListening('option server')
     this.#isTaken = true
+    this.#closer = PortCloser.of(port)
     if (routes === undefined) return
-    this.#mount ??= new Mount(this.#server as HTTPServer, this.#isSecure, (response) =>
-      this.#requests.addOfPeer(response),
-    )
+    this.#mount ??= new Mount(this.#server as HTTPServer, this.#isSecure, this.#requests)
     this.#mount.serve(path, routes)
   }
 
@@ -92,14 +93,22 @@ export class UserServer implements PortServer {
   }
 
   accept(socket: Socket): void {
-    if (!this.#clients.admit(socket)) return
+    if (!this.#clients.admit(socket)) return this.#closer?.requested()
+    this.#closer?.connected()
     applySettings(this.#server, socket)
     this.#server.emit('connection', socket)
     // A TLS server reads the socket itself.
     if (!this.#isSecure) socket.resume()
   }
 
+  /** Ends each connection after its next answer, so that its client can move to another process. */
+  drain(): void {
+    this.#requests.drain()
+  }
+
   closed(): void {
+    this.#requests.endDrain()
+    this.#closer = undefined
     this.#address = undefined
     this.#isTaken = false
   }
@@ -120,15 +129,20 @@ export class UserServer implements PortServer {
   stopSteps(port: PeerPort): StopSteps {
     const server = this.#server as HTTPServer
     const requests = this.#requests
+    const closer = PortCloser.of(port)
     return {
       refuse: () => {
         if (!port.isRunning) return
-        if (this.#clients.isOpen) this.#close(() => (Object.getPrototypeOf(server) as HTTPServer).close.call(server))
+        this.#address = undefined
+        if (this.#clients.count > 0) closer.connected()
+        for (const session of this.#sessions) session.close()
         requests.close()
       },
+      isBusy: () => port.isRunning && closer.awaitsFirstRequests && (requests.hasUnused || this.#clients.hasUndetected),
       needsCalls: () => port.isRunning && requests.count > 0,
       abort: () => {
         if (!port.isRunning) return
+        if (this.#clients.isOpen) this.#close(() => (Object.getPrototypeOf(server) as HTTPServer).close.call(server))
         const { count } = requests
         const cause = `${port.name} stopped before its server had answered all requests`
         const remedy = 'raise the option grace of stop(), and end endless responses before it'

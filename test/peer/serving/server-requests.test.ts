@@ -57,7 +57,7 @@ t.test(
     await text(idle)
     const stopped = peer.stop({ grace: 60_000 })
     await closed
-    await t.rejects(request('/'), 'new clients are refused')
+    t.equal((await request('/')).resume().headers.connection, 'close', 'a new client is served')
     release.resolve()
     t.strictSame([await text(await slow), (await slow).headers.connection], ['tea', 'close'])
     t.equal((await buffer(unread)).length, large.length)

@@ -14,8 +14,7 @@ import { Server as IOServer } from 'socket.io'
 import { io as connectIO } from 'socket.io-client'
 import t, { type Test } from 'tap'
 import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
-import { readPage } from '../../fixtures/markdown.js'
-import { runProxy, without } from '../../fixtures/proxy.js'
+import { guideConfig, runProxy, without } from '../../fixtures/proxy.js'
 import { freePorts } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 
@@ -197,15 +196,9 @@ t.test('behind nginx, peers restart one after the other without a lost request',
   const servers = [createServer(app), createServer(app)]
   for (const server of servers) new IOServer(server).on('connection', (socket) => socket.emit('said', 'hello'))
   const peers = await cluster(t, servers, { http: { path: '/cluster', private: false } })
-  const port = await freePorts(1)
-  const ports = new Map([['8080', port], ...peers.map((peer, i) => [`900${i}`, peer.port] as const)])
-  const config = readPage('docs/server.md').blocks.find(({ language }) => language === 'nginx')?.code ?? ''
-  await runProxy(
-    t,
-    'nginx',
-    config.replaceAll(/\b(8080|900\d)\b/g, (shown) => String(ports.get(shown))),
-    port,
-  )
+  const ports = peers.map((peer) => peer.port)
+  const { port, config } = await guideConfig('docs/server.md', 'nginx', ports)
+  await runProxy(t, 'nginx', config, port)
   t.equal(await textOf(port), 'hello')
   t.match(await textOf(port, '/cluster/state'), /404 Not Found/)
   const client = connectIO(`http://127.0.0.1:${port}`, { transports: ['websocket'] })

@@ -1,0 +1,138 @@
+/** The web service of docs/service.md on PostgreSQL, behind nginx as in docs/server.md. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { readPage } from '../fixtures/markdown.js'
+import { guideConfig, runProxy, without } from '../fixtures/proxy.js'
+import { freePorts, Script, sourceOf } from '../fixtures/script.js'
+import { until } from '../fixtures/until.js'
+import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
+
+const deploys = 10
+const visitors = 8
+const patienceMs = 90_000
+
+t.setTimeout(900_000)
+
+/** Writes the guide's program with another queue. It also prints the id of each POST that it begins. */
+function serviceFile(t: Test, url: string): string {
+  const { code = '' } = readPage('docs/service.md').blocks.find((each) => each.code.startsWith('// service.mjs')) ?? {}
+  const printing = `app.use(({ method, headers }, _, next) => {
+    if (method === 'POST') console.log('began', headers['x-id'])
+    next()
+  })`
+  const changed = code
+    .replaceAll(/'(telepathine[/\w]*)'/g, (_, name: 'telepathine') => JSON.stringify(sourceOf(name)))
+    .replace("'file:./queue'", JSON.stringify(url))
+    .replace('const app = express()', `$&\n${printing}`)
+  t.ok(changed.includes(url), 'the service uses PostgreSQL')
+  const file = join(t.testdir(), 'service.mjs')
+  writeFileSync(file, changed)
+  return file
+}
+
+/** Visitors that log in without a pause. Every fourth also orders a report each time, and waits for it. */
+class Load {
+  sent = 0
+  reports = 0
+  readonly failures: string[] = []
+  readonly #port: number
+  readonly #visits: Promise<void>[]
+  #isOver = false
+
+  constructor(port: number) {
+    this.#port = port
+    this.#visits = Array.from({ length: visitors }, async (_, i) => {
+      while (!this.#isOver) {
+        await this.#visit(`user${i}`, i % 4 === 0).catch((error: Error) => this.failures.push(error.message))
+      }
+    })
+  }
+
+  async end(): Promise<void> {
+    this.#isOver = true
+    await Promise.all(this.#visits)
+  }
+
+  async #visit(user: string, orders: boolean): Promise<void> {
+    const { cookie } = await this.#ask('POST', `/login/${user}`)
+    if (!orders) return
+    const { text: token } = await this.#ask('POST', '/reports', cookie)
+    const { text } = await this.#ask('GET', `/reports/${token}`, cookie)
+    if (text !== `the report for ${user}\n`) throw new Error(`${user} got ${text}`)
+    this.reports++
+  }
+
+  async #ask(method: string, path: string, cookie = ''): Promise<{ text: string; cookie: string | undefined }> {
+    const headers = { cookie, 'x-id': `${process.hrtime.bigint()}-${this.sent++}` }
+    const answer = await fetch(`http://127.0.0.1:${this.#port}${path}`, { method, headers })
+    const text = await answer.text()
+    if (!answer.ok) throw new Error(`${method} /${path.split('/')[1]}: ${answer.status}`)
+    return { text, cookie: answer.headers.get('set-cookie')?.split(';')[0] }
+  }
+}
+
+const needs = { timeout: 900_000, ...without('nginx'), ...(noPostgres !== undefined && { skip: noPostgres }) }
+
+t.test(
+  'deploys fail no request, a restart of the database only those under way, and none repeats',
+  needs,
+  async (t) => {
+    const database = await postgres()
+    t.teardown(() => database.remove())
+    const file = serviceFile(t, database.url)
+    const ports = [await freePorts(1), await freePorts(1)]
+    const all: Script[] = []
+    const start = async (i: number): Promise<Script> => {
+      const script = new Script(t, file, [String(ports[i]), `:${ports[1 - i]}`])
+      all.push(script)
+      if (await script.prints(() => script.stdout.includes(' is up'), patienceMs)) return script
+      throw new Error(`the service did not start: ${script.stderr}`)
+    }
+    const running = [await start(0), await start(1)]
+    const { port, config } = await guideConfig('docs/server.md', 'nginx', ports)
+    await runProxy(t, 'nginx', config, port)
+
+    /** Runs a step under load, prints the counts, and returns the failures. */
+    const underLoad = async (name: string, step: () => Promise<void>): Promise<string[]> => {
+      for (const script of all) script.stdout = ''
+      const load = new Load(port)
+      try {
+        await until(() => load.reports > 0, patienceMs)
+        await step()
+        const { reports } = load
+        await until(() => load.reports > reports + visitors / 4, patienceMs)
+      } finally {
+        await load.end()
+      }
+      const begun = all.flatMap(({ lines }) => lines.filter((line) => line.startsWith('began ')))
+      const repeated = begun.length - new Set(begun).size
+      const { sent, failures } = load
+      t.comment(`${name}: ${sent} requests, ${failures.length} failed, ${repeated} repeated`, ...new Set(failures))
+      t.ok(begun.length > 0 && repeated === 0, `${name}: no POST begins twice`)
+      return failures
+    }
+
+    const exits = new Set<number | null>()
+    const inDeploys = await underLoad(`${deploys} deploys`, async () => {
+      for (let deploy = 0; deploy < deploys; deploy++) {
+        for (const [i, old] of running.entries()) {
+          old.child.kill('SIGTERM')
+          exits.add(await old.ended)
+          running[i] = await start(i)
+        }
+      }
+    })
+    t.strictSame(inDeploys, [])
+    t.strictSame([...exits], [0])
+    t.strictSame(
+      all.flatMap(({ stderr }) => stderr.match(/.*lost \w+: \d+.*/g) ?? []),
+      [],
+      'no stop reports a loss',
+    )
+
+    const inRestart = await underLoad('a restart of the database', () => database.restart())
+    // A write that may have been sent is not repeated. That can happen to a visitor once at each process.
+    t.ok(inRestart.length <= visitors * running.length, 'only requests under way fail')
+  },
+)
