@@ -107,6 +107,12 @@ export class SocketTransport implements Transport {
     return this.#pool?.backlog(to) ?? 0
   }
 
+  unsent(to: string, via: 'datagram' | 'stream'): (() => boolean) | undefined {
+    if (via === 'stream') return this.#pool?.unsent(to)
+    const destination = this.#addresses?.find(to)
+    return destination && this.#datagrams?.unsent(destination)
+  }
+
   addressesOf(host: string): Promise<readonly string[]> {
     return addressesOf(host)
   }

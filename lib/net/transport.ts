@@ -63,6 +63,13 @@ export interface Transport {
    * @internal
    */
   stopListening?(): Promise<void>
+  /**
+   * Returns a function that says whether the system has yet to take any of the messages to a peer so far. Undefined if
+   * none waits.
+   *
+   * @internal
+   */
+  unsent?(to: string, via: 'datagram' | 'stream'): (() => boolean) | undefined
   /** Traffic since `open`. */
   readonly traffic: Readonly<Traffic>
   /** Open connections, including those still being established. */

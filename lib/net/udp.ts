@@ -28,6 +28,8 @@ export class DatagramSocket {
   readonly #socket: Socket
   readonly #family: 4 | 6
   readonly #options: DatagramOptions
+  /** Host names whose datagrams wait for a look-up. */
+  readonly #unresolved = new Set<string>()
   #bound = false
   #handlers: TransportHandlers | undefined
 
@@ -96,13 +98,20 @@ export class DatagramSocket {
   send(to: Destination, parts: readonly Uint8Array[]): void {
     if (to.family !== 0) return this.#transmit(to.host, to.port, parts, this.#sent)
     const { addresses } = this.#options
+    this.#unresolved.add(to.host)
     addresses.resolve(to.host, this.#family, (host) => {
+      this.#unresolved.delete(to.host)
       if (host === undefined) return
       this.#transmit(host, to.port, parts, (error: NodeJS.ErrnoException | null) => {
         this.#sent(error)
         if (error?.code?.endsWith('UNREACH')) addresses.avoid(host)
       })
     })
+  }
+
+  /** See `Transport.unsent`. The system takes a datagram at once, unless its address is unknown. */
+  unsent({ host }: Destination): (() => boolean) | undefined {
+    return this.#unresolved.has(host) ? () => this.#unresolved.has(host) : undefined
   }
 
   /** Closes the socket, and resolves when its port is free. */

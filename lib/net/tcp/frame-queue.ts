@@ -22,6 +22,9 @@ interface BulkFrame {
 export class FrameQueue {
   /** Bytes to send, headers included. */
   bytes = 0
+  /** How many frames of each kind have been taken or dropped, without and with those of the latest batch. */
+  readonly #goneBefore = { small: 0, bulk: 0 }
+  readonly #gone = { small: 0, bulk: 0 }
   #small: FrameChunk[] = []
   /** Index of the first small frame still to be sent. */
   #head = 0
@@ -43,6 +46,16 @@ export class FrameQueue {
     return this.#small.length - this.#head + this.#bulk.length
   }
 
+  /** Returns a function that says whether any of the present frames is queued, or in a batch that is being written. */
+  mark(): (isWriting: boolean) => boolean {
+    const small = this.#gone.small + this.#small.length - this.#head
+    const bulk = this.#gone.bulk + this.#bulk.length
+    return (isWriting) => {
+      const gone = isWriting ? this.#goneBefore : this.#gone
+      return gone.small < small || gone.bulk < bulk
+    }
+  }
+
   /** Removes and returns the next batch; undefined if the queue is empty. */
   take(): Batch | undefined {
     const chunks: FrameChunk[] = []
@@ -54,6 +67,9 @@ export class FrameQueue {
       frames++
       chunks.push(chunk)
     }
+    this.#goneBefore.small = this.#gone.small
+    this.#goneBefore.bulk = this.#gone.bulk
+    this.#gone.small += frames
     this.#compact()
     const first = this.#bulk[0]
     if (first !== undefined) {
@@ -62,6 +78,7 @@ export class FrameQueue {
       chunks.push(chunk)
       if (this.#cursor.sent === first.bytes) {
         frames++
+        this.#gone.bulk++
         this.#bulk.shift()
         this.#cursor = { sent: 0, part: 0, at: 0 }
       }
@@ -90,6 +107,8 @@ export class FrameQueue {
   /** Drops all frames, and returns their number. */
   clear(): number {
     const frames = this.frames
+    this.#goneBefore.small = this.#gone.small += frames - this.#bulk.length
+    this.#goneBefore.bulk = this.#gone.bulk += this.#bulk.length
     this.#small = []
     this.#head = 0
     this.#bulk = []

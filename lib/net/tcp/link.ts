@@ -53,6 +53,12 @@ export class PeerLink {
     return this.queue.bytes + (this.connection?.unsentBytes ?? 0)
   }
 
+  /** Returns a function that says whether the system has yet to take any of the present frames. */
+  unsent(): () => boolean {
+    const waits = this.queue.mark()
+    return () => waits((this.connection?.unsentBytes ?? 0) > 0)
+  }
+
   /** Queues a frame, or drops it if the backlog would exceed the limit. */
   add(parts: readonly Uint8Array[]): void {
     let bytes = 0

@@ -182,6 +182,11 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     return this.#links.find(to)?.backlogBytes ?? 0
   }
 
+  /** See {@link Transport.unsent}. */
+  unsent(to: string): (() => boolean) | undefined {
+    return this.#links.find(to)?.unsent()
+  }
+
   /** Accepts an incoming connection. */
   accept(socket: Socket): void {
     if (this.#closing) return void socket.destroy()

@@ -102,3 +102,22 @@ t.test('clear returns the number of dropped frames', async (t) => {
   t.equal(queue.clear(), 1)
   t.strictSame([queue.bytes, queue.frames, queue.take()], [0, 0, undefined])
 })
+
+t.test(
+  'a mark waits for the frames before it, although later ones overtake them and keep the queue full',
+  async (t) => {
+    const queue = new FrameQueue()
+    queue.add([new Uint8Array(100_000)])
+    const waits = queue.mark()
+    const seen = [1, 2, 3].map(() => {
+      queue.add([new Uint8Array(60_000)])
+      queue.add([new Uint8Array(100_000)])
+      queue.take()
+      return `${waits(true)} ${waits(false)}`
+    })
+    t.strictSame(seen, ['true true', 'true false', 'false false'])
+    const dropped = queue.mark()
+    queue.clear()
+    t.notOk(dropped(true))
+  },
+)
