@@ -85,6 +85,7 @@ export class Gossip {
   #leftAt = Infinity
   /** Version of the user's last write in the own log; 0: there is none. */
   #writtenVersion = 0
+  #eventVersion = 0
   /** The program's last write of any kind, until another peer is known to have received it. */
   #lastWrite: { version: number; at: number } | undefined
   #startedAt = 0
@@ -239,6 +240,7 @@ export class Gossip {
     // Heartbeats continue from the previous incarnation. A higher one refutes suspicions of it.
     self.beat = this.#beat
     if (this.#writtenVersion > 0) this.#writtenVersion = this.#own.maxVersion
+    if (this.#eventVersion > 0) this.#eventVersion = this.#own.maxVersion
     if (this.#lastWrite !== undefined) this.#lastWrite.version = this.#own.maxVersion
     mesh.setSelf(self)
     for (const member of mesh.members()) if (member.contact.heldVersion > 0) member.editContact().heldVersion = 0
@@ -304,6 +306,16 @@ export class Gossip {
     return this.#lastWrite !== undefined && !this.#running?.mesh.members().some((member) => this.#gotLastWrite(member))
   }
 
+  /** Version of the program's last event in the own log; 0: there is none. */
+  get eventVersion(): number {
+    return this.#eventVersion
+  }
+
+  /** The own log has been broadcast up to this version. */
+  get sentVersion(): number {
+    return this.#running?.broadcast.sentVersion ?? 0
+  }
+
   /** The other addresses that the seeds stand for; undefined while the peer does not run. */
   get seedAddresses(): string[] | undefined {
     return this.#running?.seeds.addresses()
@@ -332,6 +344,7 @@ export class Gossip {
     mesh.close(now)
     this.#own.sent(Infinity)
     this.#leftAt = now
+    this.#eventVersion = 0
     this.#running = this.#leaving = this.#lastWrite = undefined
     this.delete(closedKey, now)
   }
@@ -683,6 +696,7 @@ export class Gossip {
     // Deletions, presence and the keys of layers matter only while the peer runs, so they never count as lost writes.
     if (kind === Kind.tombstone || isPresence(key)) return
     if (this.layerPrefixes.size > 0) for (const prefix of this.layerPrefixes) if (key.startsWith(prefix)) return
+    if (kind === Kind.event) this.#eventVersion = version
     const write = (this.#lastWrite ??= { version: 0, at: 0 })
     write.version = version
     write.at = now

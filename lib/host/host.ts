@@ -18,6 +18,7 @@ import { SeedAddresses, type SeedFunction } from './seed-addresses.js'
 import { SeedCalls } from './seed-calls.js'
 import { SeedLookups } from './seed-lookups.js'
 import { Snapshot } from './snapshot.js'
+import { UnsentEvents } from './unsent-events.js'
 
 const log = createDebug('telepathine:host')
 
@@ -79,6 +80,7 @@ const incarnationMax = 2 ** 47
  * of the other peers.
  */
 export class Host {
+  readonly unsentEvents: UnsentEvents
   readonly #parts: HostParts
   readonly #seeds: SeedAddresses
   readonly #snapshot: Snapshot | undefined
@@ -103,6 +105,7 @@ export class Host {
 
   constructor(parts: HostParts) {
     this.#parts = { ...parts, owner: outsideRequests(parts) }
+    this.unsentEvents = new UnsentEvents(parts.gossip, parts.transport)
     this.#seeds = new SeedAddresses(parts.addressMap)
     const { snapshot, clock, owner } = this.#parts
     const content = () => ({ incarnation: this.#incarnation, peers: this.#peersToRejoin() })
@@ -323,6 +326,7 @@ export class Host {
   /** Closes the connections to a peer. */
   drop(peer: string): void {
     this.#parts.transport.drop(peer)
+    this.unsentEvents.forget(peer)
     this.#connected.delete(peer)
   }
 
@@ -433,6 +437,7 @@ export class Host {
         if (via === 'datagram') transport.sendDatagram(to, parts)
         else gossip.backlog(to, transport.sendFrame(to, parts), clock.now())
       }
+      this.unsentEvents.sent(sends)
       if (this.#snapshot && notices.some(isOfMembership)) this.#snapshot.touch()
       if (notices.length > 0) owner.notices(notices)
     } finally {
