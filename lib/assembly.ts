@@ -22,6 +22,7 @@ import { Diagnosis } from './peer/diagnosis/diagnosis.js'
 import { Delivery } from './peer/events/delivery.js'
 import { EarlyEvents } from './peer/events/early-events.js'
 import type { Announcer } from './peer/events/emitter.js'
+import { unwatchExit, watchExit } from './peer/events/exit-warning.js'
 import { Streams } from './peer/events/stream.js'
 import { Counters } from './peer/health/counters.js'
 import { warnIfOpen } from './peer/health/open-cluster.js'
@@ -173,6 +174,17 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     throw refuse(what, name, 'a string that is not empty', 'ERR_KEY')
   }
 
+  get hasUnsentEvents(): boolean {
+    const { gossip } = this
+    const isJoining = gossip.hasSeeds && !gossip.hasJoined
+    if (!this.earlyEvents.isEmpty || (isJoining && gossip.eventVersion > 0 && gossip.hasUnsharedWrites)) return true
+    return gossip.peers('live').length > 0 && this.peerPort.markEvents()()
+  }
+
+  prepare(): void {
+    if (this.peerPort.isReal) watchExit(this)
+  }
+
   async open(signal: AbortSignal): Promise<void> {
     const { http, bind } = this.settings
     this.refusals.start()
@@ -232,10 +244,12 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     departure?.ended(this.#name, unconfirmed, this.reporter)
     this.reporter.stopped()
     this.#stopHearing?.()
+    if (!this.lifecycle.isStarting) unwatchExit(this)
     this.#http = undefined
   }
 
-  async closeHTTP(): Promise<void> {
+  async abandonStart(): Promise<void> {
+    unwatchExit(this)
     await this.#http?.close()
     this.#http = undefined
   }

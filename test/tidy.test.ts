@@ -68,7 +68,7 @@ const layers: readonly (readonly string[])[] = [
   ['lib/entities/', 'lib/metrics/'],
   ['lib/http/'],
   ['lib/index.ts'],
-  ['lib/files/', 'lib/netcluster/', 'lib/servent/', 'lib/socketio/', 'lib/stores/'],
+  ['lib/files/', 'lib/netcluster/', 'lib/servent/', 'lib/socketio/', 'lib/stores/', 'lib/pubsub/'],
   ['lib/nanite/', 'lib/apps/'],
   ['simulation/'],
   ['lib/cli/', 'bench/', 'examples/'],

@@ -15,7 +15,9 @@ const log = createDebug('telepathine:peer')
 /** The steps of a start and a stop, in their order. `lib/assembly.ts` performs them. */
 export interface LifecycleSteps {
   readonly name: string
-  /** Binds the port and begins an incarnation. If it rejects, {@link LifecycleSteps.closeHTTP} follows. */
+  /** `start()` was called. An earlier stop may still be under way. */
+  prepare(): void
+  /** Binds the port and begins an incarnation. If it rejects, {@link LifecycleSteps.abandonStart} follows. */
   open(signal: AbortSignal): Promise<void>
   /** Starts timers and layers. */
   run(): void
@@ -29,7 +31,7 @@ export interface LifecycleSteps {
   halt(): void
   /** Leaves the cluster and closes the port. */
   close(departure: Departure | undefined): Promise<void>
-  closeHTTP(): Promise<void>
+  abandonStart(): Promise<void>
 }
 
 /** The public object. A drain ends with its `stop()`, which a subclass may override. */
@@ -135,6 +137,7 @@ export class PeerLifecycle {
     this.#steps.stops.isFinishing = false
     if (this.isRunning) return queueMicrotask(() => this.#runCallbacks())
     if (this.#state.kind === 'starting') return
+    this.#steps.prepare()
     cancelUnstartedWarning(this.#peer)
     this.#renewPromises()
     const cancel = new AbortController()
@@ -157,7 +160,7 @@ export class PeerLifecycle {
       log('%s runs', this.#steps.name)
     } catch (error) {
       if (signal.aborted) return
-      await this.#steps.closeHTTP()
+      await this.#steps.abandonStart()
       if (!signal.aborted) this.#state = { kind: 'idle' }
       log('%s cannot start: %s', this.#steps.name, error)
       // a listener of `error` may start the peer again, which renews the promise

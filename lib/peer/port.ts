@@ -57,6 +57,7 @@ export interface PeerActions {
   set(key: string, value: unknown, expiresAt?: number): boolean
   delete(key: string): boolean
   say(event: string, data?: unknown, options?: SayOptions): boolean
+  joined(): Promise<unknown>
   addPeer(address: string): boolean
   hear(event: string, heard: (this: { readonly event: string }, data: unknown, from: string) => void): () => void
   know(key: string, known: (peer: string, value: unknown, key: string, expiresAt?: number) => void): () => void
@@ -101,6 +102,7 @@ export interface PortParts {
     drop(peer: string): void
     refreshSeeds(): void
     stopListening(): Promise<void>
+    readonly unsentEvents: { mark(): () => boolean }
   }
   isStarting(): boolean
   rejected(from: string, reason: string): void
@@ -231,6 +233,11 @@ export class PeerPort {
     }
     let cancel = this.clock.soon(look)
     return () => cancel()
+  }
+
+  /** Returns a function that says whether the system has yet to take any of the program's events so far. */
+  markEvents(): () => boolean {
+    return this.#parts.host.unsentEvents.mark()
   }
 
   /** When another peer started, on the own clock. */

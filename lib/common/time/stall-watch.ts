@@ -15,6 +15,7 @@ const recoveryTickMs = 10
 export class StallWatch {
   readonly #pulse: Pulse
   readonly #clock: Clock
+  readonly #stalled: (() => void) | undefined
   /** When the watch last ticked; Infinity while it is stopped. */
   #tickedAt = Infinity
   #ticksLeft = 0
@@ -22,7 +23,9 @@ export class StallWatch {
   #recovered: (() => void) | undefined
   #cancelTimer: (() => void) | undefined
 
-  constructor(pulse: Pulse) {
+  /** @param stalled called when a stall is noticed */
+  constructor(pulse: Pulse, stalled?: () => void) {
+    this.#stalled = stalled
     this.#pulse = pulse
     this.#clock = pulse.clock
   }
@@ -45,6 +48,7 @@ export class StallWatch {
     if (this.#recovery === undefined) this.#ticksLeft = recoveryTicks
     this.#recovery ??= new Promise((resolve) => (this.#recovered = resolve))
     this.#schedule()
+    this.#stalled?.()
     return this.#recovery
   }
 

@@ -21,6 +21,10 @@ export class EarlyEvents {
     this.#bytesMax = bytesMax
   }
 
+  get isEmpty(): boolean {
+    return this.#events.length === 0
+  }
+
   /** @throws TelepathineError `ERR_OVERLOAD` when all together are too large */
   add(event: Omit<EarlyEvent, 'data'>, bytes: BorrowedBytes): void {
     const size = this.#bytes + bytes.length

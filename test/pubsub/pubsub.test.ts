@@ -1,0 +1,122 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
+import t from 'tap'
+import type { Telepathine } from '../../lib/index.js'
+import { portOf } from '../../lib/peer/port.js'
+import { pubsub } from '../../lib/pubsub/index.js'
+import { Simulation } from '../../simulation/index.js'
+import { warningsOf } from '../fixtures/warnings.js'
+
+async function cluster() {
+  const sim = new Simulation({ peers: 3 })
+  await sim.run(5_000)
+  const [a, b] = sim.peers as [Telepathine, Telepathine]
+  return { sim, a, b }
+}
+
+function messagesOf(peer: Telepathine, channel: string): unknown[] {
+  const messages: unknown[] = []
+  pubsub(peer).subscribe(channel, (message) => messages.push(message))
+  return messages
+}
+
+t.test('a message reaches all present peers and its publisher as a copy, and no newcomer', async (t) => {
+  const { sim, a, b } = await cluster()
+  const [own, other] = [messagesOf(a, 'c'), messagesOf(b, 'c')]
+  const message = { bytes: Buffer.from('tea') }
+  const sent = [pubsub(a).publish('c', message), pubsub(a).publish('c', 'overwrites the encoder')]
+  message.bytes.fill(0)
+  t.strictSame(own, [], 'no listener runs within publish')
+  await Promise.all(sent)
+  t.strictSame(own, [{ bytes: Buffer.from('tea') }, 'overwrites the encoder'])
+  await sim.run(1_000)
+  const late = messagesOf(sim.add(), 'c')
+  await sim.run(5_000)
+  t.strictSame([other, late], [own, []])
+})
+
+t.test('a channel is plain text', async (t) => {
+  const { sim, a, b } = await cluster()
+  const names = ['*', '**', 'a', 'a:*', 'a:b', '**:**', ':', '__proto__', '\0a']
+  const seen = [a, b].map((peer) => names.map((name) => messagesOf(peer, name)))
+  for (const name of names) await pubsub(a).publish(name, name)
+  await sim.run(1_000)
+  for (const each of seen)
+    t.strictSame(
+      each,
+      names.map((name) => [name]),
+    )
+})
+
+t.test('a listener that unsubscribes, throws or enters a context affects no other', async (t) => {
+  const { sim, a, b } = await cluster()
+  const tenant = new AsyncLocalStorage<string>()
+  t.teardown(() => tenant.disable())
+  const seen: unknown[] = []
+  for (const peer of [a, b]) {
+    peer.on('error', ({ message }) => seen.push(message))
+    const off = pubsub(peer).subscribe('c', () => {
+      off()
+      tenant.enterWith('first')
+      throw new Error('no')
+    })
+    pubsub(peer).subscribe('c', (message) => seen.push(tenant.getStore() ?? message))
+  }
+  await tenant.run('publisher', () => Promise.all([1, 2].map((n) => pubsub(a).publish('c', n))))
+  await sim.run(1_000)
+  t.strictSame(seen, ['no', 1, 2, 'no', 1, 2])
+})
+
+t.test('a refused message reaches no subscriber', async (t) => {
+  const { sim, a } = await cluster()
+  const own = messagesOf(a, 'c')
+  t.throws(() => pubsub(a).subscribe('c', undefined as never), { code: 'ERR_OPTION' })
+  await t.rejects(pubsub(a).publish(''), { code: 'ERR_KEY', message: /^channel must be/ })
+  await t.rejects(pubsub(a).publish('c', Symbol()), { code: 'ERR_VALUE' })
+  await t.rejects(pubsub(a).publish('c', Buffer.alloc(20 << 20)), { code: 'ERR_TOO_LARGE' })
+  await a.stop()
+  await t.rejects(pubsub(a).publish('c'), { code: 'ERR_STOPPED' })
+  await sim.run(100)
+  t.strictSame(own, [])
+})
+
+t.test('publish resolves with a warning if the message cannot leave', async (t) => {
+  const { sim, a } = await cluster()
+  portOf(a).markEvents = () => () => true
+  let isResolved = false
+  const warnings = await warningsOf(async () => {
+    void pubsub(a)
+      .publish('c')
+      .then(() => (isResolved = true))
+    await sim.run(4_900)
+    t.notOk(isResolved)
+    await sim.run(200)
+  })
+  t.ok(isResolved)
+  t.match(warnings, [/has not sent a published message to all peers within 5000 ms/])
+})
+
+for (const absence of ['pause', 'partition']) {
+  for (const sender of ['stays', 'restarts', 'is new', 'comes and goes']) {
+    t.test(`a cache is cleared after a ${absence}, if the publisher ${sender}`, async (t) => {
+      const { sim, a, b } = await cluster()
+      let gaps = 0
+      pubsub(b).onGap(() => gaps++)
+      pubsub(b).onGap(() => t.fail('a removed listener ran'))()
+      await pubsub(a).publish('c')
+      await sim.run(5_000)
+      t.equal(gaps, 0, 'a healthy cluster has no gaps')
+      if (absence === 'pause') sim.pause(1, 60_000)
+      const peer = sender === 'stays' || sender === 'restarts' ? a : sim.add()
+      if (absence === 'partition') sim.partition([1], peer === a ? [0, 2] : [0, 2, 3])
+      await sim.run(14_000)
+      await pubsub(peer).publish('c')
+      if (sender === 'restarts' || sender === 'comes and goes') await peer.stop()
+      if (sender === 'restarts') sim.restart(0)
+      await sim.run(30_000)
+      gaps = 0
+      sim.heal()
+      await sim.run(40_000)
+      t.ok(gaps > 0)
+    })
+  }
+}

@@ -1,0 +1,48 @@
+/** Commands that send events and exit. */
+import t, { type Test } from 'tap'
+import { Telepathine } from '../../lib/index.js'
+import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
+import { until } from '../fixtures/until.js'
+
+t.setTimeout(300_000)
+
+async function runCommand(t: Test, code: string) {
+  const server = await new Telepathine(0).start().joined()
+  t.teardown(() => server.stop())
+  const heard: unknown[] = []
+  server.hear('c', (message) => heard.push(message))
+  const file = await scriptFile(
+    t,
+    `import { Telepathine } from '${sourceOf('telepathine')}'
+    import { pubsub } from '${sourceOf('telepathine/pubsub')}'
+    const peer = new Telepathine(0, ['${server.name}']).start()
+    ${code}
+    process.exit()`,
+  )
+  const script = new Script(t, file)
+  t.equal(await script.ended, 0)
+  return { heard, stderr: script.stderr }
+}
+
+for (const [name, code] of Object.entries({
+  'a small message': `await peer.joined(); await pubsub(peer).publish('c', 1)`,
+  'a large message': `await peer.joined(); await pubsub(peer).publish('c', Buffer.alloc(30_000))`,
+  'a message from before the join': `await pubsub(peer).publish('c', 1)`,
+  'an event before a stop': `await peer.joined(); peer.say('c'); await peer.stop()`,
+})) {
+  t.test(`${name} arrives although its process exits`, async (t) => {
+    const { heard, stderr } = await runCommand(t, code)
+    await until(() => heard.length === 1)
+    t.equal(stderr, '')
+  })
+}
+
+for (const [name, code] of Object.entries({
+  'the start': `peer.say('c')`,
+  'the join': `await peer.ready(); peer.say('c'); await new Promise(setImmediate)`,
+  'its broadcast': `await peer.joined(); peer.say('c')`,
+})) {
+  t.test(`an exit warns of an event that waits for ${name}`, async (t) => {
+    t.match((await runCommand(t, code)).stderr, /ERR_STOPPED.*exits before .* has sent all its events; await/)
+  })
+}
