@@ -89,7 +89,12 @@ export class HTTPServer implements HTTPService {
         ...stateRoutes(port),
         ...sharedRoutes(port),
         ...eventRoutes(port, this.#closing.signal),
-        ...jobRoutes(this.#work, (service, target) => this.#isAway(port, service, target), this.#closing.signal),
+        ...jobRoutes(
+          this.#work,
+          (service, target) => this.#isAway(port, service, target),
+          this.#closing.signal,
+          () => (port.hasJoined ? undefined : port.peer.joined()),
+        ),
         ...queueRoutes(this.#work),
         ...scheduleRoutes(this.#work, (request) => ownGuard.mayWrite(request)),
         ...entityRoutes(this.#work),
@@ -104,7 +109,7 @@ export class HTTPServer implements HTTPService {
     this.#gateway = new Gateway({ ...options, routes, begun, webSockets: new Map([['/live', live]]) })
   }
 
-  /** Reads that arrive during the grace neither prolong it nor close the port: monitors poll, and proxies repeat them. */
+  /** New reads during the grace neither prolong it nor close the port: monitors poll, and proxies repeat them. */
   #begun(port: PeerPort, { method, gives }: Route, response: ServerResponse): void {
     if (method !== 'GET') PortCloser.of(port).requested()
     else if (port.stops.isFinishing || gives?.[200]?.type === 'text/event-stream') return

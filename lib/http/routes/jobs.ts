@@ -41,7 +41,12 @@ export type IsAway = (service: string, target: string | undefined) => boolean
  * Routes that call services. A client gets one result, or a stream if it accepts NDJSON or server-sent events. A client
  * that disconnects cancels its task.
  */
-export function jobRoutes(work: Dispatcher, isAway: IsAway, closing: AbortSignal): Route[] {
+export function jobRoutes(
+  work: Dispatcher,
+  isAway: IsAway,
+  closing: AbortSignal,
+  joining: () => Promise<unknown> | undefined,
+): Route[] {
   const results = new Results()
   closing.addEventListener('abort', () => results.close())
   const perform = async (exchange: Exchange, name: string): Promise<void> => {
@@ -49,6 +54,11 @@ export function jobRoutes(work: Dispatcher, isAway: IsAway, closing: AbortSignal
     const isDurable = isDurableTask(work, exchange, name)
     const task = new Task(work, name, await exchange.body(), options, isAway)
     if (isDurable) return enqueue(work, exchange, name, task.input)
+    // A proxy without health checks sends requests as soon as the port is open, before the peer knows any worker.
+    const joined = joining()
+    if (joined !== undefined && work.workers(name).length === 0) {
+      await within(aliveTimers, options.timeout ?? Infinity, joined, exchange.signal)
+    }
     if (exchange.prefers('respond-async')) return answerAsync(task, results, exchange)
     try {
       if (exchange.prefers('return=minimal')) {

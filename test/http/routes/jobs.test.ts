@@ -1,13 +1,28 @@
+import { once } from 'node:events'
 import { request } from 'node:http'
 import t from 'tap'
+import { deferred } from '../../../lib/common/async/wait.js'
 import { addHost } from '../../../lib/http/hosted.js'
 import { Dispatcher } from '../../../lib/work/index.js'
-import { TelepathineError } from '../../../lib/index.js'
+import { Telepathine, TelepathineError } from '../../../lib/index.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { until } from '../../fixtures/until.js'
 import { ask, follow, served } from '../fixtures/ask.js'
 
 const post = (json: unknown, headers: Readonly<Record<string, string>> = {}) => ({ method: 'POST', json, headers })
+
+t.test('a task for an unknown service waits until the peer has joined', async (t) => {
+  const worker = await served(t)
+  new Dispatcher(worker).serve('double', (n: number) => n * 2)
+  const seeds = deferred<string[]>()
+  const peer = await new Telepathine(0, () => seeds.promise, { http: true }).start().ready()
+  t.teardown(() => peer.stop())
+  const headers = { 'content-type': 'application/json', expect: '100-continue' }
+  const asked = request(`http://${peer.name}/jobs/double`, { method: 'POST', headers })
+  await once(asked, 'continue')
+  asked.end('21', () => seeds.resolve([worker.name]))
+  t.match(await once(asked, 'response'), [{ statusCode: 200 }])
+})
 
 t.test('every peer accepts tasks for services of any peer', async (t) => {
   const a = await served(t)
