@@ -22,6 +22,7 @@ import { Diagnosis } from './peer/diagnosis/diagnosis.js'
 import { Delivery } from './peer/events/delivery.js'
 import { EarlyEvents } from './peer/events/early-events.js'
 import type { Announcer } from './peer/events/emitter.js'
+import { unwatchExit, watchExit } from './peer/events/exit-warning.js'
 import { Streams } from './peer/events/stream.js'
 import { Counters } from './peer/health/counters.js'
 import { warnIfOpen } from './peer/health/open-cluster.js'
@@ -173,13 +174,24 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     throw refuse(what, name, 'a string that is not empty', 'ERR_KEY')
   }
 
+  get hasUnsentEvents(): boolean {
+    const { gossip } = this
+    const isJoining = gossip.hasSeeds && !gossip.hasJoined
+    if (!this.earlyEvents.isEmpty || (isJoining && gossip.eventVersion > 0 && gossip.hasUnsharedWrites)) return true
+    return gossip.peers('live').length > 0 && this.peerPort.markEvents()()
+  }
+
+  prepare(): void {
+    if (this.peerPort.isReal) watchExit(this)
+  }
+
   async open(signal: AbortSignal): Promise<void> {
     const { http, bind } = this.settings
     this.refusals.start()
     // Clients of a shared server never count as local: behind a proxy, remote clients arrive from loopback.
     const isLocal = this.#server === undefined && isLoopback(bind)
     if (http) this.#http = await serveHTTP(this.peerPort, { ...http, isLocal })
-    this.#server?.take(http?.path, this.#http)
+    this.#server?.take(this.peerPort, http?.path, this.#http)
     this.#name = await this.host.start(this.#port, signal).catch((error: unknown) => {
       throw this.#server?.failed(error) ?? error
     })
@@ -207,6 +219,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   drain(): void {
     this.#http?.drain()
     this.host.drain()
+    this.#server?.drain()
   }
 
   get stops(): StopRegistry {
@@ -232,10 +245,12 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     departure?.ended(this.#name, unconfirmed, this.reporter)
     this.reporter.stopped()
     this.#stopHearing?.()
+    if (!this.lifecycle.isStarting) unwatchExit(this)
     this.#http = undefined
   }
 
-  async closeHTTP(): Promise<void> {
+  async abandonStart(): Promise<void> {
+    unwatchExit(this)
     await this.#http?.close()
     this.#http = undefined
   }

@@ -19,6 +19,7 @@ import { hasHostName, SeedAddresses, type SeedFunction } from './seed-addresses.
 import { SeedCalls } from './seed-calls.js'
 import { SeedLookups } from './seed-lookups.js'
 import { Snapshot } from './snapshot.js'
+import { UnsentEvents } from './unsent-events.js'
 
 const log = createDebug('telepathine:host')
 
@@ -80,6 +81,7 @@ const incarnationMax = 2 ** 47
  * of the other peers.
  */
 export class Host {
+  readonly unsentEvents: UnsentEvents
   readonly #parts: HostParts
   readonly #seeds: SeedAddresses
   readonly #snapshot: Snapshot | undefined
@@ -91,6 +93,7 @@ export class Host {
   /** The address that the first start has found. */
   #foundAddress: string | undefined
   #running = false
+  #isListening = false
   #incarnation = 0
   /** Live peers when they were last known, to rejoin through. */
   #knownPeers: readonly string[] = []
@@ -103,6 +106,7 @@ export class Host {
 
   constructor(parts: HostParts) {
     this.#parts = { ...parts, owner: outsideRequests(parts) }
+    this.unsentEvents = new UnsentEvents(parts.gossip, parts.transport)
     this.#seeds = new SeedAddresses(parts.addressMap)
     const { snapshot, clock, owner } = this.#parts
     const content = () => ({ incarnation: this.#incarnation, peers: this.#peersToRejoin() })
@@ -159,8 +163,8 @@ export class Host {
     }
     const name = formatAddress(bound.host, bound.port)
     log('%s begins incarnation %d', name, this.#incarnation)
-    this.#running = true
     const isNamed = hasHostName(name)
+    this.#running = this.#isListening = true
     gossip.start(name, this.#incarnation, clock.now(), {
       hasNewPort: port === 0,
       isSeed: () => this.#seeds.includes(name),
@@ -292,6 +296,17 @@ export class Host {
     while (gossip.hasTasks) runSlice()
   }
 
+  /** Closes the TCP port ahead of a stop. No peer can dial this one then, so it stays connected to all of them. */
+  async stopListening(): Promise<void> {
+    const { gossip, transport, clock } = this.#parts
+    if (!gossip.isMember || transport.stopListening === undefined) return
+    this.#isListening = false
+    gossip.publishClosedPort(clock.now())
+    transport.keep(gossip.peers('live'))
+    this.kick()
+    await transport.stopListening()
+  }
+
   /** Applies replaced keys or certificates. */
   renew(): void {
     const { gossip, clock, transport } = this.#parts
@@ -318,13 +333,15 @@ export class Host {
   /** Closes the connections to a peer. */
   drop(peer: string): void {
     this.#parts.transport.drop(peer)
+    this.unsentEvents.forget(peer)
     this.#connected.delete(peer)
   }
 
   /** Whether the process of a silent peer may still run. False if the transport cannot find out. */
   async mayRun(peer: string): Promise<boolean> {
-    const { transport } = this.#parts
-    return (await (transport.mayRun?.(peer) ?? transport.reaches?.(peer))?.catch(() => false)) === true
+    const { gossip, transport } = this.#parts
+    const accepts = await (transport.mayRun?.(peer) ?? transport.reaches?.(peer))?.catch(() => false)
+    return accepts === true || (this.#connected.has(peer) && gossip.hasClosedPort(peer))
   }
 
   /** Ticks the machine soon, after a command or a timer. Several calls in one turn of the event loop cause one tick. */
@@ -399,8 +416,10 @@ export class Host {
         if (this.#running) owner.linkUp(peer)
         this.#connected.add(peer)
       },
-      linkDown: (peer, how) => {
-        this.#connected.delete(peer)
+      linkDown: (peer, given) => {
+        // If a peer has closed its port, only the end of an open connection shows that its process is gone.
+        const wasConnected = this.#connected.delete(peer)
+        const how = given === 'refused' && !wasConnected && gossip.hasClosedPort(peer) ? 'unreachable' : given
         feed((now) => gossip.linkDown(peer, how, now))
         if (this.#running) owner.linkDown(peer, how)
       },
@@ -426,14 +445,17 @@ export class Host {
     this.#performing = true
     try {
       const { links, drops, sends, notices } = gossip.drain()
-      if (links) transport.keep(links)
+      if (this.#isListening) {
+        if (links) transport.keep(links)
+      } else if (links || notices.some(isOfMembership)) transport.keep(gossip.peers('live'))
       for (const peer of drops) if (!this.#connected.has(peer) || owner.keepsLink?.(peer) !== true) this.drop(peer)
       for (const { to, via, parts } of sends) {
         if (sent.hasSubscribers) this.#publish(sent, to, via, parts)
         if (via === 'datagram') transport.sendDatagram(to, parts)
         else gossip.backlog(to, transport.sendFrame(to, parts), clock.now())
       }
-      if (this.#snapshot && notices.some(({ kind }) => kind.startsWith('peer:'))) this.#snapshot.touch()
+      this.unsentEvents.sent(sends)
+      if (this.#snapshot && notices.some(isOfMembership)) this.#snapshot.touch()
       if (notices.length > 0) owner.notices(notices)
     } finally {
       // Also after an exception: otherwise this peer would never perform an effect again.
@@ -466,6 +488,10 @@ export class Host {
       })
     }
   }
+}
+
+function isOfMembership({ kind }: Notice): boolean {
+  return kind.startsWith('peer:')
 }
 
 /** A socket or a tick keeps the async context of the request that caused it. Listeners must not run in that context. */

@@ -14,6 +14,7 @@ import { Keyring } from './auth/keyring.js'
 import { defaultLimits, type SocketLimits } from './limits.js'
 import { AddressBook } from './address/address-book.js'
 import { Seal } from './auth/seal.js'
+import { closeWhenQuiet } from './tcp/listener.js'
 import { ConnectionPool } from './tcp/tcp.js'
 import {
   type LinkProgress,
@@ -52,6 +53,7 @@ export class SocketTransport implements Transport {
   #pool: ConnectionPool | undefined
   #datagrams: DatagramSocket | undefined
   #server: Server | undefined
+  #serverClosed: Promise<unknown> | undefined
   #portServer: PortServer | undefined
   #opening: Promise<{ host: string; port: number }> | undefined
   #closing: Promise<void> | undefined
@@ -114,6 +116,12 @@ export class SocketTransport implements Transport {
     return this.#pool?.leadsHere(address) === true
   }
 
+  unsent(to: string, via: 'datagram' | 'stream'): (() => boolean) | undefined {
+    if (via === 'stream') return this.#pool?.unsent(to)
+    const destination = this.#addresses?.find(to)
+    return destination && this.#datagrams?.unsent(destination)
+  }
+
   addressesOf(host: string): Promise<readonly string[]> {
     return addressesOf(host)
   }
@@ -147,6 +155,14 @@ export class SocketTransport implements Transport {
         // Waits one more turn, because after a stall of this process a timely answer may still be unread.
         .on('timeout', () => setImmediate(end, 'unanswered'))
     })
+  }
+
+  async stopListening(): Promise<void> {
+    const [server, pool] = [this.#server, this.#pool]
+    if (server === undefined || pool === undefined) return
+    await pool.connectKept()
+    await closeWhenQuiet(server)
+    await pool.sorted()
   }
 
   renew(): void {
@@ -209,6 +225,7 @@ export class SocketTransport implements Transport {
         this.#pool = pool
         this.#datagrams = datagrams
         this.#server = server
+        this.#serverClosed = new Promise((resolve) => server.once('close', resolve))
         return { host: address, port }
       } catch (error) {
         await datagrams?.close()
@@ -230,7 +247,7 @@ export class SocketTransport implements Transport {
     if (server === undefined) return
     // With a shared port, `close` is not awaited: that event waits for all connections, and the connections of the
     // user's server may outlast the peer.
-    const closed = portServer === undefined ? once(server, 'close') : undefined
+    const closed = portServer === undefined ? this.#serverClosed : undefined
     // Stop listening first, so that peers which dial now are refused and notice the end at once.
     server.close()
     const pending = pool?.close(lingerMs)

@@ -69,6 +69,20 @@ export interface Transport {
    * @internal
    */
   leadsHere?(address: string): boolean
+  /**
+   * Refuses new connections until `close`. Open connections, own dials and datagrams go on. Resolves when the accepted
+   * connections have reached their handlers, or have stayed silent for a moment. Never rejects.
+   *
+   * @internal
+   */
+  stopListening?(): Promise<void>
+  /**
+   * Returns a function that says whether the system has yet to take any of the messages to a peer so far. Undefined if
+   * none waits.
+   *
+   * @internal
+   */
+  unsent?(to: string, via: 'datagram' | 'stream'): (() => boolean) | undefined
   /** Traffic since `open`. */
   readonly traffic: Readonly<Traffic>
   /** Open connections, including those still being established. */

@@ -57,6 +57,7 @@ export interface PeerActions {
   set(key: string, value: unknown, expiresAt?: number): boolean
   delete(key: string): boolean
   say(event: string, data?: unknown, options?: SayOptions): boolean
+  joined(): Promise<unknown>
   addPeer(address: string): boolean
   hear(event: string, heard: (this: { readonly event: string }, data: unknown, from: string) => void): () => void
   know(key: string, known: (peer: string, value: unknown, key: string, expiresAt?: number) => void): () => void
@@ -100,6 +101,8 @@ export interface PortParts {
     mayRun(peer: string): Promise<boolean>
     drop(peer: string): void
     refreshSeeds(): void
+    stopListening(): Promise<void>
+    readonly unsentEvents: { mark(): () => boolean }
   }
   isStarting(): boolean
   rejected(from: string, reason: string): void
@@ -232,6 +235,11 @@ export class PeerPort {
     return () => cancel()
   }
 
+  /** Returns a function that says whether the system has yet to take any of the program's events so far. */
+  markEvents(): () => boolean {
+    return this.#parts.host.unsentEvents.mark()
+  }
+
   /** When another peer started, on the own clock. */
   startOf(peer: string): number {
     return this.#parts.gossip.startOf(peer, this.clock.now())
@@ -316,6 +324,11 @@ export class PeerPort {
   /** Calls the seed function ahead of its time, because its result may have changed. */
   refreshSeeds(): void {
     this.#parts.host.refreshSeeds()
+  }
+
+  /** Refuses new TCP connections until the next start. The peer then dials the other peers itself. Never rejects. */
+  stopListening(): Promise<void> {
+    return this.#parts.host.stopListening()
   }
 
   /** Counts and reports input that makes no sense. */
