@@ -5,6 +5,8 @@ import type { Random } from '../../common/pure/random.js'
 /** The digits are in the order of their character codes, so that encoded times sort like the times. */
 const digits = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
 const timeDigits = 8
+/** Makes the first digit `0`, as commands would take a token that begins with `-` for an option. */
+const timeOffset = 64 ** (timeDigits - 1)
 /** 96 random bits in each token. */
 const randomBytes = 12
 /** Random bytes for many tokens, as each request to the system has its price. */
@@ -43,7 +45,7 @@ export function dedupeId(service: string, id: string): string {
 
 function timePrefix(nowMs: number): string {
   if (nowMs === lastMs) return lastPrefix
-  let [prefix, rest] = ['', Math.max(0, Math.floor(nowMs))]
+  let [prefix, rest] = ['', timeOffset + Math.max(0, Math.floor(nowMs))]
   for (let at = 0; at < timeDigits; at++) {
     prefix = digits.charAt(rest % 64) + prefix
     rest = Math.floor(rest / 64)

@@ -33,3 +33,7 @@ t.test('a key of a service always has the same token', (t) => {
   t.not(keyedToken('invoice', '42'), keyedToken('invoice4', '2'))
   t.end()
 })
+
+t.test('a new token does not look like an option', async (t) => {
+  for (const time of [-1, 0, 1_800_000_000_000, 5_000_000_000_000]) t.match(newToken(time), /^\d/)
+})
