@@ -75,6 +75,8 @@ export interface FailedJob {
   readonly name: string
   /** The token that `enqueue` has returned. */
   readonly token: string
+  /** The input, as it was enqueued; undefined if it cannot be read. */
+  readonly input?: unknown
   /** The number of attempts so far. */
   readonly attempt: number
   /** What the handler threw, or a `TelepathineError` if no handler ran. */

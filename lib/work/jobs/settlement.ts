@@ -5,7 +5,7 @@ import { attemptsMade, backoffAfter, hasAttemptsLeft } from '../../queue/attempt
 import type { Counting, Delivery } from '../../queue/engine.js'
 import { Refusal } from '../wire/frame.js'
 import { refusalOf } from '../server/handler.js'
-import { encodeOutcome, type JobFailure, type JobOutcome, type JobRecord, type StoredValue } from './job.js'
+import { decodeJob, encodeOutcome, type JobFailure, type JobOutcome, type JobRecord, type StoredValue } from './job.js'
 import { cancelledMessage, type JobCall } from './job-call.js'
 import type { JobStore } from './job-store.js'
 import { recordOf } from '../wire/error-record.js'
@@ -71,7 +71,10 @@ export class Settlement {
     const refusal = refusalOf(thrown)
     if (refusal === Refusal.draining) return this.notBegun(delivery)
     const error = toError(thrown)
-    this.#announce('failed', delivery, attemptsMade(delivery.attempt, true), error)
+    if (this.#port.announcer.isWanted('job', 'failed')) {
+      const input = await this.#inputOf(job)
+      this.#announce('failed', delivery, { input, attempt: attemptsMade(delivery.attempt, true), error })
+    }
     if (refusal === Refusal.denied) {
       const message = `${service} denied the job: ${recordOf(thrown, false).message}`
       return this.#bury(delivery, this.#failure(delivery, 'ERR_DENIED', message), error)
@@ -139,6 +142,9 @@ export class Settlement {
   }
 
   async #bury(delivery: Delivery, failure: JobFailure, thrown?: Error): Promise<void> {
+    // A large input is read first, because discarding the dead letter deletes it.
+    const isWanted = this.#port.announcer.isWanted('job', 'dead')
+    const input = isWanted ? await this.#inputOf(decodeJob(delivery.bytes)) : undefined
     await this.#store.persist(() => this.#store.engine.bury(delivery, encodeOutcome(failure)))
     const { service, token } = delivery
     const { code, message, attempt } = failure
@@ -149,13 +155,26 @@ export class Settlement {
       detail: message,
       remedy: 'remove the cause, and call retry() with its token',
       lost: 'dead_letters',
-      isHeard: this.#announce('dead', delivery, attempt, thrown ?? new TelepathineError(code, message)),
+      isHeard: this.#announce('dead', delivery, {
+        input,
+        attempt,
+        error: thrown ?? new TelepathineError(code, message),
+      }),
     })
   }
 
+  /** Decodes the input anew, as the handler may have changed its copy. A failure must not hold up the settlement. */
+  async #inputOf(job: JobRecord | undefined): Promise<unknown> {
+    return job && this.#store.value(job.input).catch((error: unknown) => void log('%O', error))
+  }
+
   /** Returns whether the event has a listener. */
-  #announce(event: 'failed' | 'dead', { service: name, token }: Delivery, attempt: number, error: Error): boolean {
-    const job: FailedJob = { name, token, attempt, error }
+  #announce(
+    event: 'failed' | 'dead',
+    { service: name, token }: Delivery,
+    facts: Omit<FailedJob, 'name' | 'token'>,
+  ): boolean {
+    const job: FailedJob = { name, token, ...facts }
     return outsideRequest(() => this.#port.announcer.announceIn('job', event, job))
   }
 

@@ -1,5 +1,8 @@
 import t from 'tap'
 import { UnreadableJobs } from '../../../lib/work/jobs/settlement.js'
+import { openQueue } from '../../../lib/work/index.js'
+import { until } from '../../fixtures/until.js'
+import { peerWith } from '../fixtures/queued.js'
 
 t.test('an unreadable job is left to other workers, for twice as long each time up to a minute', (t) => {
   const jobs = new UnreadableJobs()
@@ -23,4 +26,16 @@ t.test('an unreadable job is counted until another worker has taken it', (t) => 
   t.strictSame(jobs.counts(11_001), new Map([['s', 1]]))
   t.strictSame(jobs.counts(13_001), new Map())
   t.end()
+})
+
+t.test('job:failed and job:dead have the input as it was enqueued, also a large one', async (t) => {
+  const { peer, work } = await peerWith(t, await openQueue('memory:'))
+  const inputs: unknown[] = []
+  peer.on('job:failed', ({ input }) => inputs.push(input)).on('job:dead', ({ input }) => inputs.push(input))
+  work.serve('mail', (list: string[]) => Promise.reject(new Error(list.pop())), { durable: true })
+  for (const input of [['small'], ['x'.repeat(300_000), 'large']]) {
+    await work.enqueue('mail', input, { attempts: 1 })
+    await until(() => inputs.length === 2)
+    t.strictSame(inputs.splice(0), [input, input])
+  }
 })
