@@ -121,6 +121,15 @@ export class Problems implements ReportSink {
     this.#log('info', oneLine(text))
   }
 
+  get hasLogger(): boolean {
+    return this.#logger !== undefined
+  }
+
+  /** Writes a private text to the logger alone, as one line. The caller bounds its length and rate. */
+  write(level: keyof Logger, text: string): void {
+    this.#log(level, escaped(text))
+  }
+
   /** Returns whether the problem is new. */
   #begin({ kind, subject, cause, remedy }: Finding, lastsMs: number): boolean {
     if (!this.isWatching) return false
