@@ -7,6 +7,7 @@ import { decodeStoredValue, type JobRecord, type StoredValue } from './job.js'
 import type { JobStore } from './job-store.js'
 import { type LocalService, unreadMax } from '../server/incoming.js'
 import type { PeerPort } from '../../peer/port.js'
+import { logStack } from '../stack-log.js'
 import { ServeTrace } from '../tracing.js'
 import type { Settlement } from './settlement.js'
 import { refusalOf, runHandler } from '../server/handler.js'
@@ -105,6 +106,7 @@ export class JobRunner {
       const refusal = refusalOf(thrown)
       const code = isInvalidInput(thrown) ? 'ERR_VALUE' : 'ERR_HANDLER'
       ended(refusal === undefined ? code : refusalCode(refusal), thrown ?? 'nothing')
+      if (refusal === undefined && code === 'ERR_HANDLER' && !call.signal.aborted) logStack(port, 'job', name, thrown)
       throw thrown
     }
   }
