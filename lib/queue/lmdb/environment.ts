@@ -2,7 +2,7 @@ import { mkdir, readdir, realpath, rename, rm } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import type { KeyPart, Table } from '../embedded/table.js'
+import type { KeyPart, Table, TableRange } from '../embedded/table.js'
 import { canJoinBatches, type Database, transact } from './transaction.js'
 
 const log = createDebug('telepathine:queue')
@@ -59,7 +59,7 @@ export class Environment implements Table {
     return this.#database.remove(key)
   }
 
-  getRange(range: { start: KeyPart[]; end: KeyPart[]; limit?: number }): Iterable<{ key: unknown; value: unknown }> {
+  getRange(range: TableRange): Iterable<{ key: unknown; value: unknown }> {
     return this.#usable().getRange(range)
   }
 
