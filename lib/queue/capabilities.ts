@@ -13,6 +13,7 @@ const providers: Readonly<Record<Capability, string>> = {
   control: allButRabbit,
   deduping: `${postgres}, in a folder (file:) or in memory (memory:)`,
   lists: `${postgres} or in a folder (file:)`,
+  history: postgres,
   backup: 'a queue in a folder (file:)',
   directory: postgres,
   notices: postgres,

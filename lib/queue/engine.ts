@@ -106,15 +106,34 @@ export interface ListedJob {
   readonly bytes: Uint8Array
   /** When its delay ends, unix milliseconds; only of delayed jobs. */
   readonly dueAt: number | undefined
-  /** Attempts that were begun; only of waiting and delayed jobs. */
+  /** Attempts that were begun; of held jobs only in a {@link FoundJob}. */
   readonly attempts?: number
   /** The outcome, which only dead letters have. */
   readonly outcome?: Uint8Array
 }
 
+/** A job or its outcome, as far as the engine has stored it. */
+export interface FoundJob extends Omit<ListedJob, 'bytes' | 'outcome'> {
+  /** `finished`: the outcome is final. `unknown`: the engine cannot look up an unfinished job. */
+  readonly state: 'waiting' | 'delayed' | 'running' | 'dead' | 'finished' | 'unknown'
+  readonly service?: string
+  readonly bytes?: Uint8Array
+  readonly outcome?: Uint8Array
+  /** When the final outcome was stored, unix milliseconds. */
+  readonly finishedAt?: number
+}
+
+/** How a list is read. */
+export interface ListManner {
+  /** Only for dead letters. */
+  readonly isNewestFirst?: boolean
+  /** Whether the page ends early, even empty, after many jobs of other services. */
+  readonly isBounded?: boolean
+}
+
 /** A part of the jobs of a service in one state. */
-export interface JobPage {
-  readonly jobs: readonly ListedJob[]
+export interface JobPage<Job = ListedJob> {
+  readonly jobs: readonly Job[]
   /** Where the next page begins; undefined after the last one. */
   readonly next: string | undefined
 }
@@ -126,6 +145,16 @@ export interface Depth {
   readonly delayed: number | undefined
   readonly running: number | undefined
   readonly dead: number | undefined
+}
+
+export type CountedState = Exclude<keyof Depth, 'service'>
+
+/** The jobs of a service, from a number of rows that does not grow with them. */
+export interface Survey extends Depth {
+  /** The states whose counting was cut short. */
+  readonly atLeast?: readonly CountedState[]
+  /** The first due job of each priority: when it became due, or its bytes if it was never delayed. */
+  readonly heads?: readonly (number | Uint8Array)[]
 }
 
 /** Called when a job may have an outcome; with the outcome if it is at hand. */
@@ -355,9 +384,21 @@ export interface EngineLists {
     state: 'waiting' | 'delayed' | 'dead',
     limit: number,
     from: string | undefined,
+    manner?: ListManner,
   ): Promise<JobPage>
   /** The jobs of a service that consumers hold. */
   held(service: string): Promise<ListedJob[]>
+  /** Like {@link Engine.depths}, but cheap enough to repeat every second. */
+  survey(): Promise<Survey[]>
+}
+
+/** How many of the newest outcomes of all services {@link EngineHistory} looks at. */
+export const historyMax = 10_000
+
+/** Final outcomes by service. */
+export interface EngineHistory {
+  /** The newest first. @param from as for {@link EngineLists.page} */
+  page(service: string, limit: number, from: string | undefined): Promise<JobPage<FoundJob>>
 }
 
 /** Copies of a queue whose engine has no tools of its own for that. */
@@ -438,6 +479,7 @@ export interface Capabilities {
   readonly control?: EngineControl
   readonly deduping?: EngineDeduping
   readonly lists?: EngineLists
+  readonly history?: EngineHistory
   readonly backup?: EngineBackup
   readonly directory?: EngineDirectory
   readonly notices?: EngineNotices
@@ -485,12 +527,19 @@ export interface Engine extends Capabilities {
    * resolves. Resolves to a function that ends the watch.
    */
   watch(token: string, listener: OutcomeListener): Promise<() => void>
-  /** The dead letters of a service: the oldest first, except on RabbitMQ. */
-  dead(service: string, limit: number): Promise<DeadLetter[]>
+  /** A job in any state. An engine without lists reports a delayed or held job as `waiting` or `unknown`. */
+  find(token: string): Promise<FoundJob | undefined>
+  /**
+   * The dead letters of a service, by default the oldest first. RabbitMQ keeps no order: it returns more than `limit`
+   * for `isNewestFirst`, so that the caller can choose.
+   */
+  dead(service: string, limit: number, manner?: ListManner): Promise<DeadLetter[]>
   /** Returns a dead letter to the queue, with all its attempts. False if there is no such dead letter. */
   revive(token: string): Promise<boolean>
   /** Removes a dead letter and stores this outcome. */
   discard(token: string, outcome: Uint8Array): Promise<DiscardResult>
+  /** For an engine that reads all dead letters to discard one. Resolves to the number that it has discarded. */
+  discardMany?(tokens: readonly string[], outcome: Uint8Array): Promise<number>
   /** The number of jobs by service, for the services that the engine knows. */
   depths(): Promise<Depth[]>
   /** Stores a large value; with `expires` only as long as an outcome. */

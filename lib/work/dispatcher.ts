@@ -20,15 +20,21 @@ import type {
   CallOptions,
   DeadJob,
   DeadOptions,
+  Discarded,
+  DiscardOptions,
   DispatcherOptions,
   EnqueueOptions,
+  FinishedOptions,
+  FinishedPage,
   Gathered,
   GatherOptions,
   Handler,
   JobsOptions,
   JobsPage,
+  JobStatus,
   OutcomeOptions,
   QueueInfo,
+  QueueOverview,
   ScheduleInfo,
   ScheduleOptions,
   ServeOptions,
@@ -42,7 +48,7 @@ import type {
 } from './types.js'
 import { Lifecycle } from './lifecycle.js'
 import { QueueBinding } from './queues/queue-binding.js'
-import { listDead, listJobs } from './jobs/job-lists.js'
+import { findJob, listDead, listFinished, listJobs } from './jobs/job-lists.js'
 import { toError } from '../common/thrown.js'
 import { asyncDisposable } from '../common/disposable.js'
 import type { IfDeclared, NameArgument, NameIn, Schema, Unchecked } from '../peer/schema.js'
@@ -313,6 +319,34 @@ export class Dispatcher<S extends Schema = Unchecked> {
   }
 
   /**
+   * Like {@link Dispatcher.queues}, with the workers of each name and the age of its oldest due job. A name stays
+   * listed while it is served. PostgreSQL stops counting early in a large queue; see {@link QueueOverview.atLeast}.
+   *
+   * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_OPTION`
+   */
+  async overview(): Promise<QueueOverview[]> {
+    return this.#queue.jobs().overview()
+  }
+
+  /**
+   * Returns the state and attempts of a job, and its result or error. Undefined for an unknown or forgotten job.
+   *
+   * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_OPTION`
+   */
+  async job(token: string): Promise<JobStatus<ErrorOf<S>> | undefined> {
+    return findJob(this.#queue.jobs().engine, token, this.#queue.holders) as Promise<JobStatus<ErrorOf<S>> | undefined>
+  }
+
+  /**
+   * Lists the finished jobs of a name that are among the newest 10,000 of all names, in pages.
+   *
+   * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_KEY`; `ERR_OPTION`, also unless the queue is on PostgreSQL
+   */
+  async finished(name: NameIn<S, 'jobs'>, options: FinishedOptions = {}): Promise<FinishedPage<ErrorOf<S>>> {
+    return listFinished(this.#queue.jobs().engine, name, options) as Promise<FinishedPage<ErrorOf<S>>>
+  }
+
+  /**
    * Lists the jobs of a name in one state, in pages. States other than `running` need a queue in a folder, in memory or
    * on PostgreSQL.
    *
@@ -323,8 +357,8 @@ export class Dispatcher<S extends Schema = Unchecked> {
   }
 
   /**
-   * Returns the dead letters of a name: jobs that failed in their last attempt. The oldest come first, except on
-   * RabbitMQ.
+   * Returns the dead letters of a name: jobs that failed in their last attempt. By default the oldest come first,
+   * except on RabbitMQ. The list ends at `limit`; {@link Dispatcher.jobs} has pages.
    *
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_KEY`, `ERR_OPTION`
    */
@@ -349,6 +383,16 @@ export class Dispatcher<S extends Schema = Unchecked> {
    */
   async discard(token: string): Promise<boolean> {
     return this.#queue.jobs().cancellations.discard(checkToken(token))
+  }
+
+  /**
+   * Discards all dead letters of a name, or those that were enqueued before a time. After `ERR_QUEUE`, some may be
+   * left; the call can be repeated.
+   *
+   * @throws as {@link Dispatcher.dead}
+   */
+  async discardAll(name: NameIn<S, 'jobs'>, options: DiscardOptions = {}): Promise<Discarded> {
+    return this.#queue.jobs().cleanup.discardAll(name, options)
   }
 
   /**

@@ -9,17 +9,18 @@ import {
   checkSignal,
   checkTexts,
   OptionReader,
-  type Filled,
 } from '../common/options.js'
-import { tolerateDuration, tolerateMoment } from '../common/time/times.js'
+import { readMoment, tolerateDuration, tolerateMoment } from '../common/time/times.js'
 import { missedChoices, overlapChoices } from './schedules/schedule.js'
 import type { TagFilter } from './routing/selection.js'
 import type { ServiceSettings } from './server/service.js'
 import type {
   CallOptions,
   DeadOptions,
+  DiscardOptions,
   DispatcherOptions,
   EnqueueOptions,
+  FinishedOptions,
   GatherOptions,
   JobsOptions,
   OutcomeOptions,
@@ -100,8 +101,10 @@ const scheduleOptions = new OptionReader<ScheduleOptions>([
   'timeout',
 ])
 const outcomeOptions = new OptionReader<OutcomeOptions>(['timeout', 'signal'])
-const jobsOptions = new OptionReader<JobsOptions>(['state', 'limit', 'from', 'details'])
-const deadOptions = new OptionReader<DeadOptions>(['limit', 'large'])
+const jobsOptions = new OptionReader<JobsOptions>(['state', 'limit', 'from', 'details', 'order', 'bounded'])
+const deadOptions = new OptionReader<DeadOptions>(['limit', 'large', 'order'])
+const finishedOptions = new OptionReader<FinishedOptions>(['limit', 'from'])
+const discardOptions = new OptionReader<DiscardOptions>(['before', 'dryRun'])
 const callOptions = new OptionReader<CallOptions>([
   'select',
   'target',
@@ -328,18 +331,47 @@ export function outcomeSettings(given: OutcomeOptions) {
 }
 
 export function jobsSettings(given: JobsOptions) {
-  const { state = 'waiting', limit = 100, from, details = false } = jobsOptions.read(given)
-  const states = ['waiting', 'delayed', 'running', 'dead']
-  if (!states.includes(state)) throw refuse('state', state, states.join(', '))
+  const { state = 'waiting', limit, from, details = false, order, bounded = false } = jobsOptions.read(given)
+  checkChoice('state', state, ['waiting', 'delayed', 'running', 'dead'])
+  const manner = { isNewestFirst: isNewestFirst(order), isBounded: checkFlag('bounded', bounded) }
+  if (manner.isNewestFirst && state !== 'dead') throw refuse('order', order, 'oldest, unless the state is dead')
+  return { state, ...pageSettings(state, { limit, from }), details: checkFlag('details', details), manner }
+}
+
+export function finishedSettings(given: FinishedOptions) {
+  return pageSettings('finished', finishedOptions.read(given))
+}
+
+function pageSettings(state: string, { limit = 100, from }: FinishedOptions) {
   const next = state === 'running' ? /^[\w-]{24}$/ : /^\d{1,16}(-\d{1,16})?$/
   const isPage = from === undefined || (typeof from === 'string' && next.test(from))
   if (!isPage) throw refuse('from', from, `the next of another page of ${state} jobs`)
-  return { state, limit: checkInteger('limit', limit, 1, 1_000), from, details: checkFlag('details', details) }
+  return { limit: checkInteger('limit', limit, 1, 1_000), from }
 }
 
-export function deadSettings(given: DeadOptions): Filled<DeadOptions> {
-  const { limit = 100, large = true } = deadOptions.read(given)
-  return { limit: checkInteger('limit', limit, 1, 10_000), large: checkFlag('large', large) }
+function isNewestFirst(order: unknown = 'oldest'): boolean {
+  return checkChoice('order', order, ['oldest', 'newest']) === 'newest'
+}
+
+export function deadSettings(given: DeadOptions) {
+  const { limit = 100, large = true, order } = deadOptions.read(given)
+  return {
+    limit: checkInteger('limit', limit, 1, 10_000),
+    large: checkFlag('large', large),
+    isNewestFirst: isNewestFirst(order),
+  }
+}
+
+/** A mistake must not discard everything: a Date in place of the options is refused, and so is an undefined time. */
+export function discardSettings(given: DiscardOptions, wall: number) {
+  if (Object.prototype.toString.call(given) !== '[object Object]') {
+    throw refuse('options', given, 'an object such as { before: time }')
+  }
+  const { before, dryRun = false } = discardOptions.read(given)
+  return {
+    before: 'before' in given ? readMoment('before', before, wall) : undefined,
+    isDryRun: checkFlag('dryRun', dryRun),
+  }
 }
 
 /** Checks the token of a job. */

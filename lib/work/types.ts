@@ -416,6 +416,77 @@ export interface QueueInfo {
   readonly otherQueues?: readonly string[]
 }
 
+/** The condition of one name in the queue; see {@link Dispatcher.overview}. */
+export interface QueueOverview extends QueueInfo {
+  /** The live peers of this cluster that take these jobs. */
+  readonly workers: readonly string[]
+  /** Whether jobs wait without a pause, while none runs and no worker is known. */
+  readonly isUnserved: boolean
+  /**
+   * Since about when the oldest waiting job is due, unix time in milliseconds. Undefined if none waits, and on
+   * JetStream and RabbitMQ.
+   */
+  readonly oldestDueAt: number | undefined
+  /** The counts that are only lower bounds. */
+  readonly atLeast: readonly ('waiting' | 'delayed' | 'running' | 'dead')[]
+}
+
+/** What became of a job. A field is absent if the queue does not have it: a finished job keeps only its outcome. */
+export interface JobStatus<E = ResultError> extends Partial<JobInfo<E>> {
+  /** The token of the job. */
+  readonly token: string
+  /**
+   * `failed` is final, unlike `dead`: the job was cancelled or discarded, or has expired. JetStream reports a delayed
+   * job as `waiting`. RabbitMQ cannot tell a job that waits from one that does not exist: both are `unknown`.
+   */
+  readonly state: 'waiting' | 'delayed' | 'running' | 'dead' | 'done' | 'failed' | 'unknown'
+  /** The name that it was enqueued with. */
+  readonly name?: string
+  /** The result of a job that is done, unless it is large. */
+  readonly result?: unknown
+  /** Whether the input or result is left out for its size: above 256 KiB, or above 16 KiB in a list. */
+  readonly isLarge?: boolean
+  /** On PostgreSQL, when it was finished; unix time in milliseconds. It is exact if all peers have the same `keep`. */
+  readonly finishedAt?: number
+}
+
+/** Options of {@link Dispatcher.finished}. */
+export interface FinishedOptions {
+  /** Most jobs of a page; 1 to 1,000, default 100. */
+  limit?: number | undefined
+  /** The `next` of the page before. */
+  from?: string | undefined
+}
+
+/** A page of finished jobs. */
+export interface FinishedPage<E = ResultError> {
+  /** The jobs, the last to finish first. */
+  readonly jobs: readonly JobStatus<E>[]
+  /** For {@link FinishedOptions.from}; undefined after the last page. */
+  readonly next: string | undefined
+  /** The list covers only this many of the newest outcomes of all names: 10,000. */
+  readonly among: number
+}
+
+/** Options of {@link Dispatcher.discardAll}. */
+export interface DiscardOptions {
+  /**
+   * Only jobs that were enqueued before this time: a Date, unix time in milliseconds, or ISO 8601, such as
+   * `2026-03-01` (UTC) or `2026-03-01T08:00+01:00`. Any other value is refused, even `undefined`.
+   */
+  before?: Date | number | string
+  /** Whether to count only, among the oldest 10,000 dead letters; default false. */
+  dryRun?: boolean | undefined
+}
+
+/** The result of {@link Dispatcher.discardAll}. */
+export interface Discarded {
+  /** How many dead letters were discarded, or would be. */
+  readonly count: number
+  /** Whether a dry run has left dead letters unread, so that the count is a lower bound. */
+  readonly isCut: boolean
+}
+
 /** Options of {@link Dispatcher.jobs}. */
 export interface JobsOptions {
   /** Default `waiting`. */
@@ -426,6 +497,13 @@ export interface JobsOptions {
   from?: string | undefined
   /** Whether jobs also have their input, attempts, worker and error, as far as those are known. Default false. */
   details?: boolean | undefined
+  /** Which dead letters come first, by the order of enqueuing; default `oldest`. `newest` needs the state `dead`. */
+  order?: 'oldest' | 'newest' | undefined
+  /**
+   * A folder keeps the delayed jobs of all names in one list. With `bounded`, a page ends after 20,000 jobs of other
+   * names, so it may be short or empty although it has a `next`. Default false.
+   */
+  bounded?: boolean | undefined
 }
 
 /** A page of jobs. */
@@ -470,6 +548,8 @@ export interface DeadOptions {
   limit?: number | undefined
   /** Whether to read inputs above 256 KiB as well; default true. */
   large?: boolean | undefined
+  /** Which jobs come first; default `oldest`. */
+  order?: 'oldest' | 'newest' | undefined
 }
 
 /** A dead letter: a job that failed in its last attempt. */
@@ -528,7 +608,7 @@ export interface DispatcherOptions {
   maxPayloadBytes?: number | undefined
   /** Most bytes of inputs that wait or arrive here; default 256 MiB. Further calls are refused and go elsewhere. */
   maxHeldBytes?: number | undefined
-  /** Whether callers receive the stack of errors, which reveals internals; default false. */
+  /** Whether callers and dead letters get the stack of errors, which reveals internals; default false. */
   stacks?: boolean | undefined
   /**
    * The queue for durable jobs, from {@link openQueue}. All dispatchers of the peer use it, until those that were given

@@ -6,6 +6,7 @@ import { open } from '../../lib/queue/amqp/engine.js'
 import { open as openJetStream } from '../../lib/queue/jetstream/engine.js'
 import { openQueue, Queue } from '../../lib/work/index.js'
 import { until } from '../fixtures/until.js'
+import { onCallContract } from '../work/fixtures/on-call-contract.js'
 import { scheduleContract } from '../work/fixtures/schedule-contract.js'
 import { job } from './fixtures/broker.js'
 import { contract, services } from './fixtures/contract.js'
@@ -32,6 +33,7 @@ t.test('RabbitMQ keeps the contract', { skip: missing('rabbitmq-server') ?? fals
   await Promise.all([...services.map(create), first.add({ ...job('late', 'nobody'), delayMs: 600 })])
   await first.close()
   await contract(t, sharedQueue(server), { hasPriorities: false, countsAll: false, knowsJobs: false, isFaulty: false })
+  await t.test('for operators', async (t) => onCallContract(t, await openQueue(server.url, { name: 'operated' })))
 })
 
 t.test('JetStream keeps the contract', { skip: missing('nats-server') ?? false }, async (t) => {
@@ -58,6 +60,7 @@ t.test('JetStream keeps the contract', { skip: missing('nats-server') ?? false }
     t.teardown(() => opened.close())
     t.equal(opened.url, server.url)
   })
+  await t.test('for operators', async (t) => onCallContract(t, await openQueue(server.url, { name: 'operated' })))
   await t.test('of locks', (t) => lockContract(t, () => openQueue(server.url)))
   await t.test('of values', (t) => valueContract(t, () => openQueue(server.url)))
   await t.test('of schedules', (t) => scheduleContract(t, () => openQueue(server.url)))

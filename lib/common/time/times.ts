@@ -1,4 +1,4 @@
-import { describe } from '../arguments.js'
+import { describe, refuse } from '../arguments.js'
 import { type ErrorCode, TelepathineError } from '../errors.js'
 import { warnOnce } from '../warnings.js'
 
@@ -23,6 +23,23 @@ export function tolerateMoment(name: string, value: unknown, wall: number, code:
   if (typeof value !== 'number' || Number.isNaN(value)) return checkMoment(name, value, wall, code)
   if (!isMoment(value, wall)) warnOnce(`${code} ${name}`, `${momentRule(name, value)}. This time has passed`, code)
   return value
+}
+
+/**
+ * Reads a Date, unix milliseconds, or ISO 8601. A time of day needs its zone.
+ *
+ * @throws TelepathineError `ERR_OPTION`, also for Infinity and for a number in another unit
+ */
+export function readMoment(name: string, value: unknown, wall: number): number {
+  const ms = value instanceof Date ? value.getTime() : typeof value === 'string' ? parseISO(value) : value
+  if (isMoment(ms, wall) && Math.abs(ms) < momentMax) return ms
+  throw refuse(name, value, 'a time such as 2026-03-01 or 2026-03-01T08:00Z, unix time in milliseconds, or a Date')
+}
+
+/** `Date.parse` alone takes nearly any text with a number, and moves 30 February into March. */
+function parseISO(text: string): number {
+  const [, day = ''] = /^(\d{4}-\d\d-\d\d)(T\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d))?$/.exec(text) ?? []
+  return new Date(day).getUTCDate() === Number(day.slice(-2)) ? Date.parse(text) : NaN
 }
 
 /**

@@ -24,6 +24,7 @@ import type { ConsumeMessage } from 'amqplib'
 import { TelepathineError } from '../../common/errors.js'
 import { messageOf } from '../../common/thrown.js'
 import { decodeDeadLetter, encodeDeadLetter } from '../dead-letter.js'
+import { isSuccess } from '../predecessors.js'
 import { browse, type BrowseOptions } from './browse.js'
 import { BrokerClient, type Connect, transferFactor } from './broker.js'
 import { BrokerDeliveries } from './deliveries.js'
@@ -43,6 +44,8 @@ import type {
   Engine,
   EngineConsumer,
   EngineSettings,
+  FoundJob,
+  ListManner,
   NewJob,
   OutcomeListener,
 } from '../engine.js'
@@ -50,6 +53,8 @@ import type {
 const heartbeatSeconds = 30
 const persistMsDefault = 15_000
 const pieceBytes = 256 << 10
+/** Most dead letters of a service among which the newest are chosen. */
+const comparedLettersMax = 10_000
 
 /**
  * Opens a queue: `amqp://[user:password@]host[:port][/vhost]`.
@@ -167,7 +172,20 @@ export class AMQPEngine implements Engine {
     return this.#outcomes.watch(token, listener)
   }
 
-  async dead(service: string, limit: number): Promise<DeadLetter[]> {
+  async find(token: string): Promise<FoundJob> {
+    const outcome = await this.outcome(token)
+    const known = { token, dueAt: undefined }
+    if (outcome === undefined || !isSuccess(outcome)) {
+      const [message] = await this.#browse('dead', { isWanted: ({ properties }) => properties.messageId === token })
+      const letter = message && decodeDeadLetter(message.content)
+      const service = String(message?.properties.headers?.['service'])
+      if (letter !== undefined) return { ...known, state: 'dead', service, bytes: letter.job, outcome: letter.outcome }
+    }
+    return outcome === undefined ? { ...known, state: 'unknown' } : { ...known, state: 'finished', outcome }
+  }
+
+  async dead(service: string, wanted: number, manner?: ListManner): Promise<DeadLetter[]> {
+    const limit = manner?.isNewestFirst === true ? comparedLettersMax : wanted
     const isWanted = ({ content, properties: { headers } }: ConsumeMessage): boolean =>
       headers?.['service'] === service && decodeDeadLetter(content) !== undefined
     const messages = await this.#browse('dead', { isWanted, limit })
@@ -187,7 +205,7 @@ export class AMQPEngine implements Engine {
   }
 
   async revive(token: string): Promise<boolean> {
-    return this.#takeDeadLetter(token, async ({ content, properties: { headers } }) => {
+    const taken = await this.#takeDeadLetters([token], async ({ content, properties: { headers } }) => {
       const letter = decodeDeadLetter(content)
       if (letter === undefined) return false
       const header = decodeHeader(headers)
@@ -202,14 +220,18 @@ export class AMQPEngine implements Engine {
       await this.#jobs.publish(job, { ...header, attempt: firstAttempt, dueAt: 0 })
       return true
     })
+    return taken > 0
   }
 
   async discard(token: string, outcome: Uint8Array): Promise<DiscardResult> {
-    const isTaken = await this.#takeDeadLetter(token, async () => {
-      await this.#outcomes.store(token, outcome)
+    return { kind: (await this.discardMany([token], outcome)) > 0 ? 'discarded' : 'missing' }
+  }
+
+  discardMany(tokens: readonly string[], outcome: Uint8Array): Promise<number> {
+    return this.#takeDeadLetters(tokens, async ({ properties }) => {
+      await this.#outcomes.store(String(properties.messageId), outcome)
       return true
     })
-    return { kind: isTaken ? 'discarded' : 'missing' }
   }
 
   /** AMQP counts only waiting messages, and only in queues whose names are known. */
@@ -265,18 +287,22 @@ export class AMQPEngine implements Engine {
   }
 
   /** Removes a dead letter if `act` resolves to true. Resolves to whether it was removed. */
-  async #takeDeadLetter(token: string, act: (message: ConsumeMessage) => Promise<boolean>): Promise<boolean> {
+  async #takeDeadLetters(
+    tokens: readonly string[],
+    act: (message: ConsumeMessage) => Promise<boolean>,
+  ): Promise<number> {
+    const wanted = new Set<unknown>(tokens)
     // revisions that have been removed; a second copy of one is removed without calling `act`
     const taken = new Set<string>()
     await this.#browse('dead', {
-      isWanted: ({ properties }) => properties.messageId === token,
+      isWanted: ({ properties }) => wanted.has(properties.messageId),
       take: async (message) => {
-        const revision = revisionOf(token, decodeHeader(message.properties.headers))
+        const revision = revisionOf(String(message.properties.messageId), decodeHeader(message.properties.headers))
         if (!taken.has(revision) && (await act(message))) taken.add(revision)
         return taken.has(revision)
       },
     })
-    return taken.size > 0
+    return taken.size
   }
 
   #browse(suffix: string, options?: BrowseOptions): Promise<ConsumeMessage[]> {

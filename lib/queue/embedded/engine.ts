@@ -29,12 +29,15 @@ import type {
   EngineRecord,
   EngineRecords,
   EngineValues,
+  FoundJob,
   JobPage,
   ListedJob,
+  ListManner,
   NewJob,
   OutcomeListener,
   Predecessors,
   Readiness,
+  Survey,
 } from '../engine.js'
 import { ItemTable } from './item-table.js'
 import { Ledger, priorityMax } from './ledger.js'
@@ -75,6 +78,10 @@ export interface EmbeddedHost {
 
 /** Pause before a failed step is tried again. */
 const againMs = 1_000
+/** Most steps of a bounded page. */
+const pageStepsMax = 10
+/** Most services whose first jobs a survey reads. */
+const surveyedMax = 1_000
 
 export class EmbeddedEngine implements Engine, NeighboursListener {
   readonly priorityMax = priorityMax
@@ -109,6 +116,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   readonly lists: EngineLists = {
     page: (...args) => this.#page(...args),
     held: async (service) => this.#read(() => this.#ledger.held(service)),
+    survey: () => this.#survey(),
   }
   readonly stores: LocalStores
   readonly #host: EmbeddedHost
@@ -235,8 +243,12 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     }
   }
 
-  async dead(service: string, limit: number): Promise<DeadLetter[]> {
-    return this.#read(() => this.#ledger.dead(service, limit))
+  async find(token: string): Promise<FoundJob | undefined> {
+    return this.#read(() => this.#ledger.find(token))
+  }
+
+  async dead(service: string, limit: number, manner?: ListManner): Promise<DeadLetter[]> {
+    return this.#read(() => this.#ledger.dead(service, limit, manner))
   }
 
   async revive(token: string): Promise<boolean> {
@@ -274,12 +286,12 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   }
 
   /** Reads a page in steps, with a turn of the event loop between them. */
-  async #page(...[service, state, limit, start]: Parameters<EngineLists['page']>): Promise<JobPage> {
+  async #page(...[service, state, limit, start, manner]: Parameters<EngineLists['page']>): Promise<JobPage> {
     const jobs: ListedJob[] = []
-    for (let from = start; ;) {
-      const step = this.#read(() => this.#ledger.list(service, state, limit - jobs.length, from))
+    for (let from = start, steps = 1; ; steps++) {
+      const step = this.#read(() => this.#ledger.list(service, state, limit - jobs.length, from, manner))
       for (const job of step.jobs) jobs.push(job)
-      if (!step.isCut) return { jobs, next: step.next }
+      if (!step.isCut || (manner?.isBounded === true && steps === pageStepsMax)) return { jobs, next: step.next }
       from = step.next
       await new Promise<void>((resolve) => void this.#host.clock.soon(resolve))
     }
@@ -287,6 +299,22 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
 
   async depths(): Promise<Depth[]> {
     return this.#read(() => this.#ledger.depths())
+  }
+
+  async #survey(): Promise<Survey[]> {
+    const depths = await this.depths()
+    return this.#read(() => {
+      const overdue = this.#ledger.overdue(this.#host.clock.wall())
+      let left = surveyedMax
+      return depths.map((depth) => {
+        const { service, waiting, delayed = 0 } = depth
+        const heads = waiting > 0 && left-- > 0 ? this.#ledger.heads(service) : []
+        const late = overdue.get(service)
+        if (late === undefined) return { ...depth, heads }
+        const count = Math.min(late.count, delayed)
+        return { ...depth, waiting: waiting + count, delayed: delayed - count, heads: [...heads, late.dueAt] }
+      })
+    })
   }
 
   async putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {

@@ -45,6 +45,12 @@ export class HeldTable {
     return this.#table.all(['held']).flatMap(({ value }) => value.filter((item) => typeof item === 'string'))
   }
 
+  /** The attempt of a held job, by the last commit; undefined if it is not held. */
+  attemptOf(token: string): number | undefined {
+    const row = this.#table.all(['held']).find(({ value }) => value.includes(token))?.value
+    return row && Number(row[row.indexOf(token) + 1])
+  }
+
   // ---- in a transaction
 
   has({ token, process, batch }: HeldJob): boolean {

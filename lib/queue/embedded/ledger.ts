@@ -15,8 +15,10 @@ import type {
   DeadLetter,
   DedupedJob,
   Depth,
+  FoundJob,
   JobPage,
   ListedJob,
+  ListManner,
   NewJob,
   Predecessors,
   Readiness,
@@ -217,14 +219,28 @@ export class Ledger {
     return this.#table.has(['job', token])
   }
 
-  dead(service: string, limit: number): DeadLetter[] {
-    const letters: DeadLetter[] = []
-    for (const { value } of this.#table.all(['dead', service], limit)) {
-      const [token, outcome] = value
-      const bytes = this.#job(token)?.[3]
-      if (bytes !== undefined) letters.push({ token, service, bytes, outcome })
+  /** See {@link Engine.find}. */
+  find(token: string): FoundJob | undefined {
+    const row = this.#row(token)
+    if (row === undefined) return undefined
+    if (isOutcome(row)) return { token, state: 'finished', dueAt: undefined, outcome: row[0] }
+    const job = { token, service: row[0], bytes: row[3], dueAt: undefined }
+    const outcome = this.outcome(token)
+    if (outcome !== undefined) return { ...job, state: 'dead', outcome }
+    const place = this.#placeOf(token, row)
+    if (place !== undefined) {
+      const attempts = (this.#table.get(place)?.[1] ?? firstAttempt) - 1
+      if (place[0] === 'ready') return { ...job, state: 'waiting', attempts }
+      return { ...job, state: 'delayed', attempts, dueAt: place[1] }
     }
-    return letters
+    const attempts = this.#held.attemptOf(token)
+    // Releases up to 1.1.0 do not store the due time of a retry with the job.
+    return attempts === undefined ? { ...job, state: 'delayed' } : { ...job, state: 'running', attempts }
+  }
+
+  dead(service: string, limit: number, manner?: ListManner): DeadLetter[] {
+    const { jobs } = this.list(service, 'dead', limit, undefined, manner)
+    return jobs.map(({ token, bytes, outcome }) => ({ token, service, bytes, outcome: outcome as Uint8Array }))
   }
 
   /** Returns a dead letter to the queue, as its first attempt. False if there is none. */
@@ -262,6 +278,7 @@ export class Ledger {
     state: 'waiting' | 'delayed' | 'dead',
     limit: number,
     from: string | undefined,
+    { isNewestFirst = false }: ListManner = {},
   ): JobPage & { readonly isCut?: true } {
     const prefix: ['ready' | 'later' | 'dead', ...string[]] =
       state === 'delayed' ? ['later'] : [state === 'dead' ? 'dead' : 'ready', service]
@@ -269,7 +286,10 @@ export class Ledger {
     let next = from
     let passed = 0
     const after = from === undefined ? [] : [...from.split('-').map(Number), 0]
-    for (const { key, value } of this.#table.scan([...prefix, ...after], prefix)) {
+    const entries = isNewestFirst
+      ? this.#table.scanBack(prefix, after[0] === undefined ? undefined : after[0] - 1)
+      : this.#table.scan([...prefix, ...after], prefix)
+    for (const { key, value } of entries) {
       const [token, more] = value
       const job = this.#job(token)
       if (job?.[0] !== service) {
@@ -421,6 +441,32 @@ export class Ledger {
 
   depths(): Depth[] {
     return this.#counts.depths()
+  }
+
+  /** See {@link Survey.heads}. */
+  heads(service: string): (number | Uint8Array)[] {
+    const heads: (number | Uint8Array)[] = []
+    for (let rank = 0; rank <= priorityMax; rank++) {
+      const [head] = [...this.#table.scan(['ready', service, rank], ['ready', service], 1)]
+      const job = head && this.#job(head.value[0])
+      if (head === undefined || job === undefined) break
+      heads.push(this.#waits.get(head.value[0], job[2])?.due || (job[4] ?? job[3]))
+      rank = head.key[2]
+    }
+    return heads
+  }
+
+  /** The first jobs whose delay has ended, by service. They stay delayed while no process consumes jobs. */
+  overdue(now: number): Map<string, { count: number; readonly dueAt: number }> {
+    const overdue = new Map<string, { count: number; readonly dueAt: number }>()
+    for (const { key, value } of this.#table.scan(['later'], ['later', now], promotedMax)) {
+      const service = this.#job(value[0])?.[0]
+      if (service === undefined || this.#waits.get(value[0], key[2]) !== undefined) continue
+      const known = overdue.get(service)
+      if (known === undefined) overdue.set(service, { count: 1, dueAt: key[1] })
+      else known.count++
+    }
+    return overdue
   }
 
   // ---- blobs

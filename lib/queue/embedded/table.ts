@@ -6,12 +6,20 @@
 /** One part of an entry's key. */
 export type KeyPart = string | number
 
+/** The keys from `start` up to `end`, which is left out. With `reverse`, `start` is the higher one. */
+export interface TableRange {
+  readonly start: KeyPart[]
+  readonly end: KeyPart[]
+  readonly limit?: number
+  readonly reverse?: boolean
+}
+
 /** A table whose entries are sorted by the parts of their keys. */
 export interface Table {
   get(key: KeyPart[]): unknown
   put(key: KeyPart[], value: unknown): unknown
   remove(key: KeyPart[]): unknown
-  getRange(range: { start: KeyPart[]; end: KeyPart[]; limit?: number }): Iterable<{ key: unknown; value: unknown }>
+  getRange(range: TableRange): Iterable<{ key: unknown; value: unknown }>
 }
 
 /** Rank 0 is the highest priority. `due`: when its latest delay ends; releases up to 1.1.0 store only the first. */
@@ -158,6 +166,11 @@ export class TypedTable {
   /** The entries below a prefix. They are read at once, so the caller may change them. */
   all<K extends Kind>(prefix: Prefix<K>, limit?: number): TableEntry<K>[] {
     return [...this.scan(prefix, prefix, limit)]
+  }
+
+  /** The entries below a prefix in reverse order, from the one whose key ends with `highest`. */
+  scanBack<K extends Kind>(prefix: Prefix<K>, highest: KeyPart = textMax): Iterable<TableEntry<K>> {
+    return this.#table.getRange({ start: [...prefix, highest], end: prefix, reverse: true }) as Iterable<TableEntry<K>>
   }
 
   /** The entries from one prefix to another, both included. They are read one by one. */

@@ -64,10 +64,13 @@ import type {
   EngineRecords,
   EngineSettings,
   EngineValues,
+  FoundJob,
+  ListManner,
   NewJob,
   OutcomeListener,
 } from '../engine.js'
 import { startWatch } from '../watch.js'
+import { readDeadLetters } from './dead-letters.js'
 import { StreamDeliveries } from './deliveries.js'
 import { Leases } from './leases.js'
 import { Leftovers } from './leftovers.js'
@@ -299,18 +302,23 @@ export class JetStreamEngine implements Engine {
     return startWatch(end, this.outcome(token), listener)
   }
 
-  async dead(service: string, limit: number): Promise<DeadLetter[]> {
-    const letters: DeadLetter[] = []
+  async find(token: string): Promise<FoundJob | undefined> {
+    // A job's next state is stored before its last one is removed, so this order cannot miss it.
+    const job = await this.#unfinished(token)
+    const buried = await this.#messages.last('dead', 'dead', '*', token)
+    const final = await this.#finalOutcome(token)
+    if (final !== undefined) return { token, state: 'finished', dueAt: undefined, outcome: final.data }
+    const message = buried ?? job
+    if (message === undefined) return undefined
+    const known = { token, service: decodeName(message.subject.split('.').at(-2) as string), dueAt: undefined }
+    const letter = buried && decodeDeadLetter(buried.data)
+    if (letter === undefined) return { ...known, state: 'waiting', bytes: message.data }
+    return { ...known, state: 'dead', bytes: letter.job, outcome: letter.outcome }
+  }
+
+  async dead(service: string, limit: number, manner?: ListManner): Promise<DeadLetter[]> {
     const subject = this.#messages.subject('dead', encodeName(service), '*')
-    for (let seq = 1; letters.length < limit;) {
-      const next = await this.#messages.next('dead', subject, seq)
-      if (next === undefined) break
-      const letter = decodeDeadLetter(next.data)
-      const token = next.subject.split('.').at(-1) as string
-      if (letter !== undefined) letters.push({ token, service, bytes: letter.job, outcome: letter.outcome })
-      seq = next.seq + 1
-    }
-    return letters
+    return (await readDeadLetters(this.#messages, subject, limit, manner)).map((letter) => ({ ...letter, service }))
   }
 
   async revive(token: string): Promise<boolean> {

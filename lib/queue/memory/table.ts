@@ -1,4 +1,4 @@
-import type { KeyPart, Table } from '../embedded/table.js'
+import type { KeyPart, Table, TableRange } from '../embedded/table.js'
 
 interface Row {
   readonly key: KeyPart[]
@@ -34,14 +34,23 @@ export class MemoryTable implements Table {
     if (rows.length === 0) this.#blocks.splice(block, 1)
   }
 
-  *getRange({ start, end, limit = Infinity }: Parameters<Table['getRange']>[0]): Iterable<Row> {
+  *getRange({ start, end, limit = Infinity, reverse = false }: TableRange): Iterable<Row> {
     let left = limit
+    for (const { key, value } of reverse ? this.#downFrom(start) : this.#upFrom(start)) {
+      if (left-- <= 0 || (reverse ? compare(end, key) : compare(key, end)) >= 0) return
+      yield { key, value: copyOf(value) }
+    }
+  }
+
+  *#upFrom(start: KeyPart[]): Iterable<Row> {
     for (let [block, at] = this.#find(start); block < this.#blocks.length; block++, at = 0) {
-      for (const rows = this.#blocks[block] as Row[]; at < rows.length; at++) {
-        const { key, value } = rows[at] as Row
-        if (left-- <= 0 || compare(key, end) >= 0) return
-        yield { key, value: copyOf(value) }
-      }
+      for (const rows = this.#blocks[block] as Row[]; at < rows.length; at++) yield rows[at] as Row
+    }
+  }
+
+  *#downFrom(start: KeyPart[]): Iterable<Row> {
+    for (let [block] = this.#find(start); block >= 0; block--) {
+      yield* this.#blocks[block]?.filter(({ key }) => compare(key, start) <= 0).reverse() ?? []
     }
   }
 

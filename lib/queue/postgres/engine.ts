@@ -6,6 +6,7 @@
  * - `lease.ts` renews the lease of this process
  * - `database.ts` calls a function, `lane.ts` gives it a turn, and `seats.ts` a `connection.ts`
  * - `entries.ts` has values and records, `stores.ts` the stores, `blobs.ts` large values, `lists.ts` lists and counts
+ * - `lookups.ts` and `survey.ts` answer an operator's questions with the plain queries of `select.ts`
  * - `open.ts` chooses the thread, and `transactions.ts` adds jobs in the user's transactions
  */
 import { aliveTimers } from '../../common/async/timers.js'
@@ -25,6 +26,7 @@ import type {
   EngineControl,
   EngineDeduping,
   EngineDirectory,
+  EngineHistory,
   EngineLists,
   EngineLocks,
   EngineNotices,
@@ -32,6 +34,8 @@ import type {
   EngineSettings,
   EngineStores,
   EngineValues,
+  FoundJob,
+  ListManner,
   NewJob,
   OutcomeListener,
   Predecessors,
@@ -55,12 +59,14 @@ import { Lane } from './lane.js'
 import { Lease } from './lease.js'
 import { depthsOf, listsOf } from './lists.js'
 import { Locks } from './locks.js'
+import { Lookups } from './lookups.js'
 import { Outcomes } from './outcomes.js'
 import { Seats, type Source } from './seats.js'
 import { setUp } from './setup.js'
 import { comparedMax } from './sql/define.js'
 import { Steps } from './steps.js'
 import { storesOf } from './stores.js'
+import { surveyOf } from './survey.js'
 import { bytesOf, eventsOf, type Hex, type Installed, priorityMax, type StepEvents, textOf, toHex } from './wire.js'
 
 const log = createDebug('telepathine:queue')
@@ -73,6 +79,7 @@ export class PostgresEngine implements Engine {
   readonly values: EngineValues
   readonly stores: EngineStores
   readonly lists: EngineLists
+  readonly history: EngineHistory = { page: (...args) => this.#lookups.newestFinished(...args) }
   readonly control: EngineControl = {
     has: (token) => this.#has(token),
     cancel: (token, outcome) => this.#abort(token, outcome, false),
@@ -112,6 +119,7 @@ export class PostgresEngine implements Engine {
   readonly #consumers: Consumers
   readonly #outcomes: Outcomes
   readonly #locks: Locks
+  readonly #lookups: Lookups
   readonly #listeners = new Set<(notice: QueueNotice) => void>()
   /** The running statements that are not steps. `close` waits for them. */
   readonly #calls = new Set<Promise<unknown>>()
@@ -171,7 +179,8 @@ export class PostgresEngine implements Engine {
     this.records = records
     this.values = values
     this.stores = storesOf(this.#functions, installed)
-    this.lists = listsOf(this.#jobPages)
+    this.#lookups = new Lookups(this.#functions, keepMs)
+    this.lists = { ...listsOf(this.#jobPages, this.#lookups), survey: () => this.#survey(undefined) }
     this.notices = {
       process: lease.process,
       listen: (listener) => {
@@ -234,8 +243,12 @@ export class PostgresEngine implements Engine {
     return startWatch(this.#ifOpen(this.#outcomes).watch(token, listener), this.#outcomes.read(token), listener)
   }
 
-  async dead(service: string, limit: number): Promise<DeadLetter[]> {
-    const { jobs } = await this.lists.page(service, 'dead', Math.min(limit, 2 ** 30), undefined)
+  find(token: string): Promise<FoundJob | undefined> {
+    return this.#lookups.find(token)
+  }
+
+  async dead(service: string, limit: number, manner?: ListManner): Promise<DeadLetter[]> {
+    const { jobs } = await this.lists.page(service, 'dead', Math.min(limit, 2 ** 30), undefined, manner)
     return jobs.map(({ token, bytes, outcome }) => ({ token, service, bytes, outcome: outcome as Uint8Array }))
   }
 
@@ -298,6 +311,12 @@ export class PostgresEngine implements Engine {
   readonly #depths = batched(async (callers: undefined[]) => {
     const depths = await depthsOf(this.#jobPages)
     return callers.map(() => depths)
+  })
+
+  readonly #survey = batched(async (callers: undefined[]) => {
+    await this.#emptyInbox()
+    const survey = await surveyOf(this.#functions)
+    return callers.map(() => survey)
   })
 
   async #abort(token: string, outcome: Uint8Array, isDead: boolean): Promise<Uint8Array | undefined> {
@@ -415,8 +434,12 @@ export class PostgresEngine implements Engine {
 
   /** Reads jobs, including those that other transactions have just committed. */
   readonly #jobPages: Database['pages'] = async (name, args) => {
-    if (this.setup.version > 1) await this.#change('empty_inbox', {})
+    await this.#emptyInbox()
     return this.#functions.pages(name, args)
+  }
+
+  async #emptyInbox(): Promise<void> {
+    if (this.setup.version > 1) await this.#change('empty_inbox', {})
   }
 
   #call<Row>(name: string, args: unknown, payload?: Uint8Array): Promise<Row[]> {

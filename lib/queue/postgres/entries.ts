@@ -2,6 +2,7 @@
 import { type EngineRecords, type EngineValue, type EngineValues, isLeaseGroup, type NewJob } from '../engine.js'
 import { batched } from './calls.js'
 import type { Functions } from './database.js'
+import { literal } from './select.js'
 import { bytesOf, type Hex, type JobArgument, jobArgument, textOf, toHex } from './wire.js'
 
 interface Place {
@@ -26,7 +27,6 @@ const keyBytes = 16
 
 /** Lists keys. Calls that overlap share a statement, as a host of entities lists a thousand groups when it starts. */
 function keysOf({ select }: Functions): EngineValues['keys'] {
-  const literal = (text: string): string => `decode('${Buffer.from(text).toString('hex')}', 'hex')`
   const list = batched(async (ranges: KeyRange[]) => {
     const given = ranges.map(({ group, after, limit }, at) => `(${at}, ${literal(group)}, ${literal(after)}, ${limit})`)
     // With misleading statistics the planner would scan or sort the whole group. These settings force the index.

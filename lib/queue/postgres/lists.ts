@@ -1,13 +1,15 @@
 /** Reads the jobs of a queue by state. */
 import type { Depth, EngineLists, ListedJob } from '../engine.js'
 import type { Database } from './database.js'
+import type { Lookups } from './lookups.js'
 import { bytesOf, type Hex, textOf, toHex } from './wire.js'
 
 type ListedRow = [token: string, bytes: Hex, position?: string, attempt?: number | null, due?: number | null, Hex?]
 
-export function listsOf(pages: Database['pages']): EngineLists {
+export function listsOf(pages: Database['pages'], lookups: Lookups): Omit<EngineLists, 'survey'> {
   return {
-    page: async (service, state, limit, from) => {
+    page: async (service, state, limit, from, manner) => {
+      if (manner?.isNewestFirst === true) return lookups.newestDead(service, limit, from)
       const args = { service: toHex(service), state, limit: limit + 1, from: from?.split('-').map(Number) }
       const rows = await pages<ListedRow>('list', args)
       return { jobs: rows.slice(0, limit).map(jobOf), next: rows.length > limit ? rows[limit - 1]?.[2] : undefined }

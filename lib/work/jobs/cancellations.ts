@@ -11,6 +11,7 @@ import type { Holders } from './holders.js'
 /** Pause before the peers are asked again whether a cancelled job's handler runs, doubled up to the second. */
 const askAgainMs = 10
 const askAgainMsMax = 1_000
+const discardedMessage = 'the job was discarded'
 
 export interface CancellationsParts {
   readonly port: PeerPort
@@ -77,10 +78,17 @@ export class Cancellations {
   }
 
   async discard(token: string): Promise<boolean> {
-    const discarded = await this.#parts.store.engine.discard(token, this.#aborted('the job was discarded'))
+    const discarded = await this.#parts.store.engine.discard(token, this.#aborted(discardedMessage))
     if (discarded.kind === 'missing') return false
     if (discarded.bytes !== undefined) this.#dropInput(discarded.bytes)
     return true
+  }
+
+  /** Resolves to the number of tokens that were those of dead letters. */
+  async discardMany(tokens: readonly string[]): Promise<number> {
+    const { engine } = this.#parts.store
+    if (tokens.length > 0 && engine.discardMany) return engine.discardMany(tokens, this.#aborted(discardedMessage))
+    return (await Promise.all(tokens.map((token) => this.discard(token)))).filter(Boolean).length
   }
 
   async #untilFree(token: string, isOver: () => boolean): Promise<void> {

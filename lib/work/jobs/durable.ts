@@ -1,12 +1,13 @@
 import { TelepathineError } from '../../common/errors.js'
 import type { PeerPort } from '../../peer/port.js'
 import { need } from '../../queue/capabilities.js'
-import type { Engine, EngineControl } from '../../queue/engine.js'
+import type { Depth, Engine, EngineControl, Rules, Survey } from '../../queue/engine.js'
 import type { Queue } from '../../queue/queue.js'
 import { Cancellations } from './cancellations.js'
 import { JobClaims } from './claims.js'
+import { Cleanup } from './cleanup.js'
 import { Consumers } from './consumers.js'
-import { listRunning } from './job-lists.js'
+import { listRunning, runningInfo } from './job-lists.js'
 import { JobStore } from './job-store.js'
 import { nameBytes } from '../options.js'
 import { QueueHealth } from '../queues/queue-health.js'
@@ -17,10 +18,11 @@ import type { Roster } from '../routing/roster.js'
 import type { HandlerRunner } from '../server/runner.js'
 import { Scheduler } from '../schedules/scheduler.js'
 import { Settlement } from './settlement.js'
-import type { QueueInfo } from '../types.js'
+import type { QueueInfo, QueueOverview } from '../types.js'
 import type { Holders, JobAnswer, JobQuestion } from './holders.js'
 import { Leaders } from '../schedules/leader.js'
 import { Outcomes } from './outcomes.js'
+import { durableWorkers, overviewOf, uncounted } from './overview.js'
 import { Producer } from './producer.js'
 
 /** What durable jobs need of the dispatcher. */
@@ -45,6 +47,7 @@ export class DurableJobs {
   readonly outcomes: Outcomes
   readonly consumers: Consumers
   readonly cancellations: Cancellations
+  readonly cleanup: Cleanup
   readonly scheduler: Scheduler
   readonly leaders: Leaders
   /** See `lib/queue/place.ts`. */
@@ -54,6 +57,7 @@ export class DurableJobs {
   /** Whether the last dispatcher that was given the queue stops, or has stopped. */
   isStopping = false
   readonly #port: PeerPort
+  readonly #roster: Roster
   readonly #claims: JobClaims
   readonly #settlement: Settlement
   readonly #identity: QueueIdentity
@@ -71,6 +75,7 @@ export class DurableJobs {
     const settlement = new Settlement(port, store, stacks)
     const consumers = new Consumers({ port, runner, store, claims, settlement })
     this.#port = port
+    this.#roster = roster
     this.#claims = claims
     this.#settlement = settlement
     this.engine = engine
@@ -78,6 +83,7 @@ export class DurableJobs {
     this.consumers = consumers
     this.producer = new Producer(port, store, this.#health)
     this.cancellations = new Cancellations({ port, store, consumers, claims, settlement })
+    this.cleanup = new Cleanup(engine, this.cancellations, port.clock)
     this.outcomes = new Outcomes(port.clock, store, this.cancellations)
     this.#identity = new QueueIdentity(port, queue, roster)
     this.scheduler = new Scheduler({ port, engine, identity: this.#identity })
@@ -90,12 +96,31 @@ export class DurableJobs {
 
   async queues(): Promise<QueueInfo[]> {
     const [counted, rules] = await Promise.all([this.engine.depths(), this.engine.control?.rules()])
-    const depths = new Map(counted.map(({ service, ...counts }) => [service, counts]))
+    return this.#infosOf(counted, rules, [])
+  }
+
+  async overview(): Promise<QueueOverview[]> {
+    const { lists, control } = this.engine
+    const [counted, rules] = await Promise.all([lists?.survey() ?? this.engine.depths(), control?.rules()])
+    const workers = durableWorkers(this.#roster)
+    const unknown = control === undefined ? [...workers.keys()].map(uncounted) : []
+    const surveys = new Map<string, Survey>([...unknown, ...counted].map((survey) => [survey.service, survey]))
+    const now = this.#port.clock.wall()
+    return this.#infosOf([...surveys.values()], rules, workers.keys()).map((info) =>
+      overviewOf(info, surveys.get(info.name), workers.get(info.name) ?? [], now),
+    )
+  }
+
+  /** @param served names that are listed even without jobs */
+  #infosOf(counted: readonly Depth[], rules: Rules | undefined, served: Iterable<string>): QueueInfo[] {
+    const depths = new Map(
+      counted.map(({ service, waiting, delayed, running, dead }) => [service, { waiting, delayed, running, dead }]),
+    )
     const unreadableCounts = this.#settlement.unreadableCounts()
     const { paused = new Set<string>(), limits = new Map<string, number>() } = rules ?? {}
     // a pause and a limit are shown even if no job has the name
     const strangers = this.#identity.strangers()
-    const names = new Set([...depths.keys(), ...paused, ...limits.keys(), ...strangers.keys()])
+    const names = new Set([...depths.keys(), ...paused, ...limits.keys(), ...strangers.keys(), ...served])
     return [...names].toSorted().map((name) => {
       const otherQueues = strangers.get(name)
       const unreadable = unreadableCounts.get(name)
@@ -121,7 +146,9 @@ export class DurableJobs {
       return { isHeld: false, running: listRunning(this.consumers.runningCalls(), this.#port.name, question) }
     }
     const call = this.consumers.running(question.token)
-    return call === undefined ? { isHeld: false } : { isHeld: true, progress: call.lastChunk }
+    if (call === undefined) return { isHeld: false }
+    if (question.want !== 'status') return { isHeld: true, progress: call.lastChunk }
+    return { isHeld: true, job: { ...runningInfo(call, this.#port.name, true), name: call.delivery.service } }
   }
 
   /** The engine's rules for the jobs of a name, which all peers follow. `what` names the method in an error. */

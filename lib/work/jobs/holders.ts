@@ -20,6 +20,8 @@ export interface RunningQuestion {
 /** A question to the peers that run jobs. Peers of 1.0.0 answer false. */
 export type JobQuestion =
   | { readonly want: 'progress'; readonly token: string }
+  /** Releases up to 1.3.0 answer as for `progress`. */
+  | { readonly want: 'status'; readonly token: string }
   /** `isStored`: whether the engine has the outcome already. */
   | { readonly want: 'cancel'; readonly token: string; readonly isStored?: boolean }
   | RunningQuestion
@@ -27,6 +29,7 @@ export type JobQuestion =
 export interface JobAnswer {
   readonly isHeld: boolean
   readonly progress?: unknown
+  readonly job?: JobInfo & { readonly name: string }
   readonly running?: readonly JobInfo[]
 }
 

@@ -1,11 +1,29 @@
-/** Lists of durable jobs: from the engine, and from the workers that run them. */
+/** Finds and lists durable jobs: from the engine, and from the workers that run them. */
 import { refuse } from '../../common/arguments.js'
 import { encodeValue } from '../../common/codec/values.js'
-import type { Engine, ListedJob } from '../../queue/engine.js'
-import { decodeJob, decodeOutcome, decodeStoredValue, jobError, type JobRecord } from './job.js'
+import { need } from '../../queue/capabilities.js'
+import { type Engine, type FoundJob, historyMax, type ListedJob } from '../../queue/engine.js'
+import {
+  decodeJob,
+  decodeOutcome,
+  decodeStoredValue,
+  inlineBytesMax,
+  jobError,
+  type JobRecord,
+  type StoredValue,
+} from './job.js'
 import type { JobCall } from './job-call.js'
-import { deadSettings, jobsSettings, nameBytes } from '../options.js'
-import type { DeadJob, DeadOptions, JobInfo, JobsOptions, JobsPage } from '../types.js'
+import { checkToken, deadSettings, finishedSettings, jobsSettings, nameBytes } from '../options.js'
+import type {
+  DeadJob,
+  DeadOptions,
+  FinishedOptions,
+  FinishedPage,
+  JobInfo,
+  JobsOptions,
+  JobsPage,
+  JobStatus,
+} from '../types.js'
 import { CallError } from '../errors.js'
 import type { Holders, RunningQuestion } from './holders.js'
 import type { JobStore } from './job-store.js'
@@ -22,11 +40,11 @@ export async function listJobs(
   holders: Holders,
 ): Promise<JobsPage> {
   nameBytes('name', service, 'ERR_KEY')
-  const { state, limit, from, details } = jobsSettings(options)
+  const { state, limit, from, details, manner } = jobsSettings(options)
   if (state !== 'running') {
     if (engine.lists === undefined)
       throw refuse('state', state, 'running, unless the queue is in a folder (file:) or on PostgreSQL')
-    const { jobs, next } = await engine.lists.page(service, state, limit, from)
+    const { jobs, next } = await engine.lists.page(service, state, limit, from, manner)
     return { jobs: jobs.map((job) => infoOf(job, details)), next }
   }
   const after = from ?? ''
@@ -49,21 +67,44 @@ export function listRunning(calls: readonly JobCall[], worker: string, question:
     after,
     limit,
     own.map((call) => ({ token: call.delivery.token, call })),
-  ).map(({ call }) => {
-    const { token, bytes, attempt } = call.delivery
-    const info = infoOf({ token, bytes, dueAt: undefined, attempts: attempt }, details)
-    return { ...info, progress: shortOf(call.lastChunk), ...(details && { worker }) }
-  })
+  ).map(({ call }) => runningInfo(call, worker, details))
+}
+
+export function runningInfo({ delivery, lastChunk }: JobCall, worker: string, details: boolean): JobInfo {
+  const { token, bytes, attempt } = delivery
+  const info = infoOf({ token, bytes, dueAt: undefined, attempts: attempt }, details)
+  return { ...info, progress: shortOf(lastChunk), ...(details && { worker }) }
+}
+
+/** What became of a job; undefined if the queue does not know it. */
+export async function findJob(engine: Engine, token: string, holders: Holders): Promise<JobStatus | undefined> {
+  const found = await engine.find(checkToken(token))
+  if (found === undefined) return undefined
+  const status = statusOf(found, inlineBytesMax)
+  const mayRun = engine.lists === undefined ? found.outcome === undefined : found.state === 'running'
+  const answer = mayRun ? await holders.ask({ want: 'status', token }) : undefined
+  return answer === undefined ? status : { ...answer.job, ...status, state: 'running' }
+}
+
+/** A page of the final outcomes of a service. */
+export async function listFinished(engine: Engine, name: string, options: FinishedOptions): Promise<FinishedPage> {
+  nameBytes('name', name, 'ERR_KEY')
+  const { limit, from } = finishedSettings(options)
+  const { jobs, next } = await need(engine, 'history', 'a list of finished jobs').page(name, limit, from)
+  return { jobs: jobs.map((job) => statusOf(job, valueBytesMax)), next, among: historyMax }
 }
 
 /** The dead letters of a service. */
 export async function listDead(store: JobStore, name: string, options: DeadOptions): Promise<DeadJob[]> {
   nameBytes('name', name, 'ERR_KEY')
-  const { limit, large } = deadSettings(options)
-  const letters = await store.engine.dead(name, limit)
+  const { limit, large, isNewestFirst } = deadSettings(options)
+  const stored = await store.engine.dead(name, limit, { isNewestFirst })
+  const letters = stored.map((letter) => ({ ...letter, job: decodeJob(letter.bytes) }))
+  if (isNewestFirst && store.engine.lists === undefined) {
+    letters.sort((one, other) => (other.job?.enqueuedAt ?? 0) - (one.job?.enqueuedAt ?? 0))
+  }
   return Promise.all(
-    letters.map(async ({ token, bytes, outcome }) => {
-      const job = decodeJob(bytes)
+    letters.slice(0, limit).map(async ({ token, job, outcome }) => {
       const failure = decodeOutcome(outcome)
       const isLarge = job?.input.blob !== undefined
       return {
@@ -75,7 +116,7 @@ export async function listDead(store: JobStore, name: string, options: DeadOptio
         from: job?.from ?? '',
         enqueuedAt: job?.enqueuedAt ?? 0,
         attempts: failure?.attempt ?? 0,
-        error: failure?.isDone === false ? jobError(failure) : new CallError('ERR_VALUE', 'the outcome cannot be read'),
+        error: failure?.isDone === false ? jobError(failure) : unreadableOutcome(),
       }
     }),
   )
@@ -91,23 +132,51 @@ async function readInput(store: JobStore, job: JobRecord | undefined): Promise<u
   }
 }
 
-function infoOf({ token, bytes, dueAt, attempts, outcome }: ListedJob, details: boolean): JobInfo {
+function unreadableOutcome(): CallError {
+  return new CallError('ERR_VALUE', 'the outcome cannot be read')
+}
+
+function statusOf(found: FoundJob, bytesMax: number): JobStatus {
+  const { token, state, service, bytes, finishedAt } = found
+  const known = {
+    token,
+    ...(service !== undefined && { name: service }),
+    ...(finishedAt !== undefined && { finishedAt }),
+  }
+  if (state !== 'finished') return { ...known, state, ...(bytes && infoOf({ ...found, bytes }, true, bytesMax)) }
+  const outcome = found.outcome && decodeOutcome(found.outcome)
+  if (outcome === undefined) return { ...known, state: 'failed', error: unreadableOutcome() }
+  // The outcome of a cancellation has no attempts, and its peer is no worker.
+  const ran = outcome.attempt > 0 && { attempts: outcome.attempt, worker: outcome.peer }
+  if (!outcome.isDone) return { ...known, state: 'failed', ...ran, error: jobError(outcome) }
+  return { ...known, state: 'done', ...ran, ...valueAs('result', outcome.result, bytesMax) }
+}
+
+function infoOf(
+  { token, bytes, dueAt, attempts, outcome }: ListedJob,
+  details: boolean,
+  bytesMax = valueBytesMax,
+): JobInfo {
   const job = decodeJob(bytes)
   const info = { token, key: job?.key, from: job?.from ?? '', enqueuedAt: job?.enqueuedAt ?? 0, dueAt }
   if (!details) return info
   const failure = outcome && decodeOutcome(outcome)
   return {
     ...info,
-    ...(job && { ...inputOf(job), attemptsMax: job.attempts }),
+    ...(job && { ...valueAs('input', job.input, bytesMax), attemptsMax: job.attempts }),
     ...(attempts !== undefined && { attempts }),
     ...(failure?.isDone === false && { attempts: failure.attempt, worker: failure.peer, error: jobError(failure) }),
   }
 }
 
-function inputOf({ input }: JobRecord): Pick<JobInfo, 'input' | 'isLarge'> {
-  if (input.blob !== undefined || input.bytes.length > valueBytesMax) return { isLarge: true }
+function valueAs(
+  field: 'input' | 'result',
+  value: StoredValue,
+  bytesMax: number,
+): Pick<JobStatus, typeof field | 'isLarge'> {
+  if (value.blob !== undefined || value.bytes.length > bytesMax) return { isLarge: true }
   try {
-    return { input: decodeStoredValue(input, undefined), isLarge: false }
+    return { [field]: decodeStoredValue(value, undefined), isLarge: false }
   } catch {
     // a later release encoded it
     return {}

@@ -1,0 +1,104 @@
+/** Reads a job by its token, and lists the newest dead letters and outcomes. */
+import { type FoundJob, historyMax, type JobPage } from '../engine.js'
+import type { Functions } from './database.js'
+import { literal, selectJSON } from './select.js'
+import { bytesMax, rowsMax } from './sql/define.js'
+import { bytesOf, type Hex, textOf } from './wire.js'
+
+const states = {
+  ready: 'waiting',
+  delayed: 'delayed',
+  blocked: 'delayed',
+  held: 'running',
+  dead: 'dead',
+  done: 'finished',
+  failed: 'finished',
+} as const
+
+type FoundRow = [
+  token: string,
+  state: keyof typeof states,
+  service: Hex,
+  attempts: number,
+  due: number,
+  bytes: Hex | null,
+  outcome: Hex | null,
+]
+
+export class Lookups {
+  readonly #functions: Functions
+  readonly #keepMs: number
+
+  constructor(functions: Functions, keepMs: number) {
+    this.#functions = functions
+    this.#keepMs = keepMs
+  }
+
+  async find(token: string): Promise<FoundJob | undefined> {
+    return (await this.#read([token]))[0]
+  }
+
+  async newestDead(service: string, limit: number, from: string | undefined): Promise<JobPage> {
+    const query = `select json_build_array(token, id::text, length(bytes) + length(outcome)) from @.jobs
+      where state = 'dead' and service = ${literal(service)} and id < ${positionOf(from)[0]} order by id desc`
+    return (await this.#page(query, 'dead', limit)) as JobPage
+  }
+
+  /** Outcomes have only an index by expiry. */
+  newestFinished(service: string, limit: number, from: string | undefined): Promise<JobPage<FoundJob>> {
+    const query = `select json_build_array(token, due || '-' || id, size) from (
+        select token, service, due, id, length(outcome) as size from @.jobs
+        where state in ('done', 'failed') order by due desc limit ${historyMax}) newest
+      where service = ${literal(service)} and (due, id) < (${positionOf(from).join()}) order by due desc, id desc`
+    return this.#page(query, 'finished', limit)
+  }
+
+  /** Lists the tokens first, so that large jobs can be spread over several statements. */
+  async #page(query: string, state: FoundJob['state'], limit: number): Promise<JobPage<FoundJob>> {
+    type Row = [token: string, position: string, size: number]
+    const rows = await selectJSON<Row>(this.#functions, 'list', `${query} limit ${limit + 1}`)
+    const listed = rows.slice(0, limit)
+    const jobs: FoundJob[] = []
+    const tokens: string[] = []
+    let bytes = 0
+    for (const [at, [token, , size]] of listed.entries()) {
+      tokens.push(token)
+      bytes += size
+      if (bytes < bytesMax && tokens.length < rowsMax && at < listed.length - 1) continue
+      jobs.push(...(await this.#read(tokens.splice(0))).filter((job) => job.state === state))
+      bytes = 0
+    }
+    return { jobs, next: rows.length > limit ? listed.at(-1)?.[1] : undefined }
+  }
+
+  /** The jobs that exist, in the order of their tokens. */
+  async #read(tokens: readonly string[]): Promise<FoundJob[]> {
+    const query = `select coalesce(
+        (select json_build_array(token, state, service, attempt - (state <> 'held' or is_parked)::integer, due, bytes,
+          outcome) from @.jobs where token = wanted),
+        (select json_build_array(token, case when due is null and predecessors is null then 'ready' else 'delayed' end,
+          service, 0, coalesce(due, 0), bytes, null) from @.inbox where token = wanted limit 1))
+      from json_array_elements_text(convert_from(${literal(JSON.stringify(tokens))}, 'utf8')::json) wanted`
+    const rows = await selectJSON<FoundRow | null>(this.#functions, 'find', query)
+    return rows.filter((row) => row !== null).map((row) => this.#jobOf(row))
+  }
+
+  #jobOf([token, stored, service, attempts, due, bytes, outcome]: FoundRow): FoundJob {
+    const state = states[stored]
+    return {
+      token,
+      state,
+      service: textOf(service),
+      dueAt: stored === 'delayed' && due > 0 ? due : undefined,
+      ...(bytes !== null && { bytes: bytesOf(bytes) }),
+      ...(outcome === null ? { attempts } : { outcome: bytesOf(outcome) }),
+      ...(state === 'finished' && { finishedAt: due - this.#keepMs }),
+    }
+  }
+}
+
+/** The numbers of a page's `next`. The first page begins above all. */
+function positionOf(from: string | undefined): [bigint, bigint] {
+  const [first = 2n ** 63n - 1n, second = 0n] = from?.split('-').map(BigInt) ?? []
+  return [first, second]
+}

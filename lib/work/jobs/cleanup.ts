@@ -1,0 +1,72 @@
+/** Discards the dead letters of a name. */
+import type { DeadLetter, Engine } from '../../queue/engine.js'
+import { discardSettings, nameBytes } from '../options.js'
+import type { Discarded, DiscardOptions } from '../types.js'
+import type { Cancellations } from './cancellations.js'
+import { decodeJob } from './job.js'
+import type { Clock } from '../../common/time/clock.js'
+import { sleep } from '../../common/async/wait.js'
+import { keepingAlive } from '../../common/async/timers.js'
+
+/** Dead letters that are read and discarded together. */
+const batchSize = 500
+/** Most dead letters that a dry run reads. */
+const countedMax = 10_000
+
+type StoredLetter = Pick<DeadLetter, 'token' | 'bytes'>
+
+export class Cleanup {
+  readonly #engine: Engine
+  readonly #cancellations: Cancellations
+  readonly #clock: Clock
+
+  constructor(engine: Engine, cancellations: Cancellations, clock: Clock) {
+    this.#engine = engine
+    this.#cancellations = cancellations
+    this.#clock = clock
+  }
+
+  async discardAll(name: string, options: DiscardOptions): Promise<Discarded> {
+    nameBytes('name', name, 'ERR_KEY')
+    const { before, isDryRun } = discardSettings(options, this.#clock.wall())
+    // A job of a later release has no readable time, so no time includes it.
+    const isMeant = ({ bytes }: StoredLetter): boolean =>
+      before === undefined || (decodeJob(bytes)?.enqueuedAt ?? Infinity) < before
+    let [count, read] = [0, 0]
+    // Discarding begins with the newest, so that jobs which keep failing cannot prolong it.
+    for await (const letters of this.#batches(name, !isDryRun)) {
+      if (isDryRun && read >= countedMax) return { count, isCut: true }
+      read += letters.length
+      const tokens = letters.filter(isMeant).map(({ token }) => token)
+      count += isDryRun ? tokens.length : await this.#cancellations.discardMany(tokens)
+    }
+    return { count, isCut: false }
+  }
+
+  async *#batches(name: string, isNewestFirst: boolean): AsyncGenerator<readonly StoredLetter[]> {
+    const { lists } = this.#engine
+    if (lists === undefined) return yield* this.#batchesOfBroker(name)
+    for (let from: string | undefined; ;) {
+      const { jobs, next } = await lists.page(name, 'dead', batchSize, from, { isNewestFirst })
+      yield jobs
+      if (next === undefined) return
+      from = next
+      // A folder answers at once, so a long run of pages would block the event loop.
+      if (this.#clock.simulated === undefined) await sleep(keepingAlive(this.#clock), 0)
+    }
+  }
+
+  /** A broker cannot continue a list. Each round reads from the beginning, and goes beyond the letters that stay. */
+  async *#batchesOfBroker(name: string): AsyncGenerator<readonly StoredLetter[]> {
+    const seen = new Set<string>()
+    for (let limit = countedMax; ;) {
+      const letters = await this.#engine.dead(name, limit)
+      const fresh = letters.filter(({ token }) => !seen.has(token))
+      for (const { token } of fresh) seen.add(token)
+      for (let at = 0; at < fresh.length; at += batchSize) yield fresh.slice(at, at + batchSize)
+      // RabbitMQ counts duplicates towards the limit, so a slightly shorter list may still be cut.
+      if (letters.length < limit / 2) return
+      if (fresh.length <= limit / 2) limit *= 2
+    }
+  }
+}

@@ -1,0 +1,25 @@
+import t from 'tap'
+import { openQueue } from '../../../lib/work/index.js'
+import { until } from '../../fixtures/until.js'
+import { onCallContract } from '../fixtures/on-call-contract.js'
+import { folder, peerWith } from '../fixtures/queued.js'
+
+t.test('a folder answers an operator', async (t) => onCallContract(t, await openQueue(`file:${await folder(t)}`)))
+
+t.test('a queue in memory answers an operator', async (t) => onCallContract(t, await openQueue('memory:')))
+
+t.test('a job whose delay has ended waits, although no process consumes jobs', async (t) => {
+  const { work } = await peerWith(t, await openQueue('memory:'))
+  const { dueAt } = (await work.job(await work.enqueue('mail', 1, { delay: 1 })))!
+  await work.enqueue('mail', 2, { delay: 3_600_000 })
+  await until(async () => (await work.overview())[0]?.isUnserved === true)
+  t.hasStrict(await work.overview(), [{ waiting: 1, delayed: 1, oldestDueAt: dueAt }])
+})
+
+t.test('the oldest due job is found behind jobs of a higher priority', async (t) => {
+  const { work } = await peerWith(t, await openQueue('memory:'))
+  const { enqueuedAt } = (await work.job(await work.enqueue('mail')))!
+  await until(() => Date.now() > enqueuedAt! + 1)
+  await work.enqueue('mail', 2, { priority: 5 })
+  t.hasStrict(await work.overview(), [{ waiting: 2, oldestDueAt: Math.floor(enqueuedAt!) }])
+})
