@@ -16,7 +16,7 @@ import { type Dispatcher, dispatcherOf } from '../work/dispatcher.js'
 import { Switchboard } from '../work/wire/switchboard.js'
 import { hostedOn } from './hosted.js'
 import { MemberList } from './member-list.js'
-import { QueuePoller } from './queue-poller.js'
+import { overviewPoller, QueuePoller } from './queue-poller.js'
 import { Gateway, type UpgradeHandler } from './gateway.js'
 import { Guard, type GuardOptions } from './guard.js'
 import { LiveFeed } from './live/feed.js'
@@ -67,7 +67,7 @@ export class HTTPServer implements HTTPService {
     this.#members = new MemberList(port)
     this.#offs.push(port.observe(this.#members))
     const queue = new QueuePoller(port.clock, this.#work)
-    this.#feed = new LiveFeed({ port, members: this.#members, queue })
+    this.#feed = new LiveFeed({ port, members: this.#members, queue: overviewPoller(port.clock, this.#work) })
     this.#offs.push(
       measure(port, queue),
       routes.add([
