@@ -1,7 +1,7 @@
 import { within } from '../common/async/wait.js'
 import { createDebug } from '../common/debug.js'
 import type { Clock } from '../common/time/clock.js'
-import type { Dispatcher, QueueInfo } from '../work/index.js'
+import type { Dispatcher, QueueInfo, QueueOverview } from '../work/index.js'
 
 const log = createDebug('telepathine:http')
 
@@ -16,19 +16,25 @@ const pauseMsMax = 10_000
 /** Readers wait for an answer this long. */
 const timeoutMs = 1_000
 
+/** A dispatcher, or a view of one. */
+interface QueueSource<Info> {
+  readonly hasQueue: boolean
+  queues(): Promise<Info[]>
+}
+
 /**
  * Queries the queue engine for its job counts, and shares each answer between all readers. It queries at most once a
  * second, for at most a tenth of the time, and never while a query is pending.
  */
-export class QueuePoller {
+export class QueuePoller<Info = QueueInfo> {
   readonly #clock: Clock
-  readonly #work: Pick<Dispatcher, 'hasQueue' | 'queues'>
+  readonly #work: QueueSource<Info>
   /** The last answer, or the pending one. */
-  #answer: Promise<readonly QueueInfo[] | undefined> | undefined
+  #answer: Promise<readonly Info[] | undefined> | undefined
   #nextQueryAt = -Infinity
   #isPending = false
 
-  constructor(clock: Clock, work: Pick<Dispatcher, 'hasQueue' | 'queues'>) {
+  constructor(clock: Clock, work: QueueSource<Info>) {
     this.#clock = clock
     this.#work = work
   }
@@ -37,17 +43,17 @@ export class QueuePoller {
    * Returns recent job counts, or undefined if the peer has no queue. Resolves with undefined if the engine does not
    * answer within a second. Never rejects.
    */
-  query(): Promise<readonly QueueInfo[] | undefined> | undefined {
+  query(): Promise<readonly Info[] | undefined> | undefined {
     if (!this.#work.hasQueue) return (this.#answer = undefined)
     if (this.#isPending || this.#clock.now() < this.#nextQueryAt) return this.#answer
     return (this.#answer = this.#queryEngine())
   }
 
-  #queryEngine(): Promise<readonly QueueInfo[] | undefined> {
+  #queryEngine(): Promise<readonly Info[] | undefined> {
     const startedAt = this.#clock.now()
     this.#nextQueryAt = startedAt + intervalMs
     this.#isPending = true
-    const answered = (counts: readonly QueueInfo[]): readonly QueueInfo[] => {
+    const answered = (counts: readonly Info[]): readonly Info[] => {
       const now = this.#clock.now()
       this.#isPending = false
       this.#nextQueryAt = Math.max(this.#nextQueryAt, now + Math.min(pauseFactor * (now - startedAt), pauseMsMax))
@@ -61,4 +67,14 @@ export class QueuePoller {
     }
     return within(this.#clock, timeoutMs, this.#work.queues().then(answered, failed))
   }
+}
+
+/** Polls the overview. The dashboard asks too often for the full counts that the metrics have. */
+export function overviewPoller(clock: Clock, work: Dispatcher): QueuePoller<QueueOverview> {
+  return new QueuePoller(clock, {
+    get hasQueue() {
+      return work.hasQueue
+    },
+    queues: () => work.overview(),
+  })
 }

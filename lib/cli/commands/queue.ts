@@ -1,13 +1,22 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
-import type { JobPage, JobRow } from '../../http/live/protocol.js'
+import type { FinishedRows, JobPage, JobRow, JobStatusRow } from '../../http/live/protocol.js'
+import type { Discarded } from '../../work/index.js'
 import type { PeerAddress } from '../common/arguments.js'
 import { type AskOptions, peerCommand, clientFor, examples } from '../common/ask.js'
-import { plain, print, printJSON, printTable, printValue, shortAge } from '../common/output.js'
+import { type PeerClient, PeerRefusal } from '../common/client.js'
+import { printDead, printFinished, printJob, printPage, printQueues, type Queued } from '../common/job-output.js'
+import { print, printJSON, printValue, warn } from '../common/output.js'
 
 interface QueueOptions extends AskOptions {
   readonly retry?: string
   readonly discard?: string
   readonly outcome?: string
+  readonly job?: string
+  readonly overview?: true
+  readonly discardAll?: true
+  readonly before?: string
+  readonly dryRun?: true
+  readonly order?: string
   readonly state?: string
   readonly from?: string
   readonly pause?: true
@@ -15,36 +24,46 @@ interface QueueOptions extends AskOptions {
   readonly perSecond?: number
 }
 
-interface Queued {
-  readonly name: string
-  readonly waiting: number
-  readonly delayed?: number
-  readonly running?: number
-  readonly dead?: number
-  readonly unreadable?: number
-  readonly isPaused?: boolean
-  readonly perSecond?: number
-}
-
-interface Dead extends JobRow {
-  readonly attempts: number
-  readonly error: { readonly code: string; readonly message: string }
-}
+/** Longest input or result in a table, and of a single job. */
+const [cellLength, valueLength] = [60, 100_000]
+/** A list of dead letters without pages ends after so many. */
+const lettersMax = 100
+/** Time that the peer has to discard all dead letters. */
+const discardSeconds = 3_600
 
 /** Adds the command `queue`: shows and changes the jobs in the queue of a peer. */
 export function queue(program: Command): void {
   peerCommand(program, 'queue')
     .description('show the numbers of jobs in the queue of a peer, or the dead jobs of one name')
-    .argument('[name]', 'name of a job or apps/<folder>/<worker>, to list its dead jobs')
+    .argument('[name]', 'name of a job or apps/<folder>/<worker>, to list its dead jobs, the newest first')
+    .option('--job <token>', 'print the state, attempts, and result or error of a job')
     .option('--outcome <token>', 'print the outcome of a job')
     .option('--retry <token>', 'retry a dead job with all its attempts')
     .option('--discard <token>', 'cancel a job, or delete a dead one')
-    .option('--state <state>', 'list the jobs of the name that are waiting, delayed, running or dead')
+    .addOption(
+      new Option('--discard-all', 'delete all dead jobs of the name').conflicts([
+        'job',
+        'outcome',
+        'retry',
+        'discard',
+        'state',
+        'order',
+        'from',
+        'pause',
+        'resume',
+        'perSecond',
+      ]),
+    )
+    .option('--before <time>', 'only those enqueued before 2026-03-01 (UTC), 2026-03-01T08:00+01:00 or unix ms')
+    .option('--dry-run', 'only count the jobs that --discard-all would delete')
+    .option('--state <state>', 'list the jobs of the name that are waiting, delayed, running, dead or finished')
+    .addOption(new Option('--order <order>', 'which dead jobs come first').choices(['oldest', 'newest']))
     .option('--from <page>', 'continue that list, as its last line says')
     .option('--pause', 'have the jobs of the name wait')
     .addOption(new Option('--resume', 'end the pause of the name').conflicts('pause'))
     .option('--per-second <number>', 'limit how many jobs of the name begin in a second; Infinity: no limit', rate)
     .option('--json', 'print JSON')
+    .option('--overview', 'add workers, ages and idle names to the JSON of all names')
     .addHelpText(
       'after',
       examples(
@@ -52,12 +71,22 @@ export function queue(program: Command): void {
         'queue :1111 invoice',
         'queue :1111 invoice --state running',
         'queue :1111 invoice --pause',
+        'queue :1111 invoice --discard-all --before 2026-03-01',
+        'queue :1111 --job TOKEN',
         'queue :1111 --retry TOKEN',
       ),
     )
     .action(async (address: PeerAddress, name: string | undefined, options: QueueOptions) => {
       const client = clientFor(address, options)
-      const { retry, discard, outcome, json } = options
+      const { retry, discard, outcome, job, json } = options
+      if (options.discardAll) return discardAll(address, name, options)
+      if ((options.before ?? options.dryRun) !== undefined) throw new Error('--before and --dry-run need --discard-all')
+      if (job !== undefined) {
+        const found = await client.ask(
+          `/jobs/${encodeURIComponent(job)}/status${json ? '' : `?preview=${valueLength}`}`,
+        )
+        return json ? printJSON(found) : printJob(found as JobStatusRow)
+      }
       if (retry !== undefined) {
         return void (await client.ask(`/retries/${encodeURIComponent(retry)}`, { method: 'POST' }))
       }
@@ -74,19 +103,68 @@ export function queue(program: Command): void {
       const isChange = (pause ?? resume ?? perSecond) !== undefined
       if (name === undefined) {
         if (isChange || state !== undefined) throw new Error('the name of the jobs is missing')
-        const found = (await client.ask('/queues')) as readonly Queued[]
-        return json ? printJSON(found) : printQueues(found)
+        if (json) return printJSON(await client.ask(options.overview ? '/queues?overview=true' : '/queues'))
+        return printQueues(await overviewOf(client))
       }
       const path = `/queues/${encodeURIComponent(name)}`
       if (isChange) {
         const isPaused = pause ?? (resume && false)
         return void (await client.ask(path, { method: 'PUT', json: { isPaused, perSecond } }))
       }
-      const query = new URLSearchParams({ ...(state !== undefined && { state }), ...(from !== undefined && { from }) })
-      const found = await client.ask(`${path}?${query.toString()}`)
-      if (json) return printJSON(found)
-      return state === undefined ? printDead(found as readonly Dead[]) : printPage(found as JobPage)
+      const list: List = (query) => {
+        const given = Object.entries(query).flatMap(([key, value]) =>
+          value === undefined ? [] : `${key}=${encodeURIComponent(value)}`,
+        )
+        return client.ask(`${path}?${given.join('&')}`)
+      }
+      return state === undefined ? listDead(list, options) : listState(list, options)
     })
+}
+
+/** Asks for the jobs of one name. */
+type List = (query: Readonly<Record<string, string | number | undefined>>) => Promise<unknown>
+
+/** A command asks only once, so it can afford the full counts of a large queue. */
+async function overviewOf(client: PeerClient): Promise<Queued[]> {
+  const overview = (await client.ask('/queues?overview=true')) as Queued[]
+  if (overview.every(({ atLeast = [] }) => atLeast.length === 0)) return overview
+  const counted = new Map(((await client.ask('/queues')) as Queued[]).map((each) => [each.name, each]))
+  return overview.map((each) => (counted.has(each.name) ? { ...each, ...counted.get(each.name), atLeast: [] } : each))
+}
+
+async function listState(list: List, options: QueueOptions): Promise<void> {
+  const { state, from, order, json } = options
+  if (json) return printJSON(await list({ state, from, order }))
+  if (state === 'finished') return printFinished((await list({ state, from, preview: cellLength })) as FinishedRows)
+  if (state === 'dead' && order !== undefined) return listDead(list, options)
+  printPage((await list({ state, from, order })) as JobPage)
+}
+
+async function listDead(list: List, { json, from, order = json ? 'oldest' : 'newest' }: QueueOptions): Promise<void> {
+  const preview = json ? undefined : cellLength
+  // JetStream and RabbitMQ refuse a request for pages.
+  const withoutPages = (error: unknown): undefined => {
+    if (from !== undefined || !(error instanceof PeerRefusal) || error.code !== 'ERR_OPTION') throw error
+  }
+  const page = json
+    ? undefined
+    : ((await list({ state: 'dead', order, from, preview }).catch(withoutPages)) as JobPage | undefined)
+  const letters = page?.jobs ?? ((await list({ order, preview })) as JobRow[])
+  if (json) printJSON(letters)
+  else printDead(letters)
+  if (page?.next !== undefined) warn(`more: --state dead --order ${order} --from ${page.next}`)
+  if (page === undefined && letters.length === lettersMax)
+    warn(`there may be more than these ${order} ${lettersMax} dead letters`)
+}
+
+async function discardAll(address: PeerAddress, name: string | undefined, options: QueueOptions): Promise<void> {
+  if (name === undefined) throw new Error('the name of the jobs is missing')
+  const { before, dryRun, json } = options
+  const body = { name, before: /^\d+$/.test(before ?? '') ? Number(before) : before, dryRun }
+  const client = clientFor(address, { ...options, timeout: discardSeconds })
+  const { count, isCut } = (await client.ask('/discards', { method: 'POST', json: body })) as Discarded
+  if (json) return printJSON({ count, isCut })
+  print(`${dryRun ? 'would discard' : 'discarded'} ${isCut ? 'at least ' : ''}${count}`)
 }
 
 /** JSON has no Infinity, and the peer takes the null in its place for no limit. */
@@ -94,45 +172,4 @@ function rate(text: string): number {
   const perSecond = Number(text)
   if (perSecond > 0) return perSecond
   throw new InvalidArgumentError('It must be a number above 0, or Infinity.')
-}
-
-function printQueues(queues: readonly Queued[]): void {
-  // some queues do not know every number
-  const cell = (count: number | undefined): string => (count === undefined ? '?' : String(count))
-  const isAnyUnreadable = queues.some(({ unreadable }) => unreadable !== undefined)
-  const isAnyLimited = queues.some(({ isPaused, perSecond }) => isPaused ?? perSecond !== undefined)
-  const rows = queues.map(({ name, waiting, delayed, running, dead, unreadable = 0, isPaused, perSecond }) => [
-    name,
-    cell(waiting),
-    cell(delayed),
-    cell(running),
-    cell(dead),
-    ...(isAnyUnreadable ? [cell(unreadable)] : []),
-    ...(isAnyLimited ? [[isPaused && 'paused', perSecond && `${perSecond}/s`].filter(Boolean).join(', ') || '-'] : []),
-  ])
-  const more = [...(isAnyUnreadable ? ['UNREADABLE'] : []), ...(isAnyLimited ? ['LIMIT'] : [])]
-  printTable(['JOB', 'WAITING', 'DELAYED', 'RUNNING', 'DEAD', ...more], rows)
-}
-
-function printPage({ jobs, next }: JobPage): void {
-  const now = Date.now()
-  const rows = jobs.map(({ token, enqueuedAt, from, key = '-', dueAt, progress }) => {
-    const detail = dueAt === undefined ? (JSON.stringify(progress) ?? '-') : `due in ${shortAge(dueAt - now)}`
-    return [token, ageOf(enqueuedAt, now), from, key, detail]
-  })
-  printTable(['TOKEN', 'AGE', 'FROM', 'KEY', 'PROGRESS'], rows)
-  if (next !== undefined) print(plain(`more: --from ${next}`))
-}
-
-function printDead(letters: readonly Dead[]): void {
-  const now = Date.now()
-  const rows = letters.map(({ token, enqueuedAt, attempts, error }) => {
-    return [token, ageOf(enqueuedAt, now), String(attempts), `${error.code}: ${error.message}`]
-  })
-  printTable(['TOKEN', 'AGE', 'ATTEMPTS', 'ERROR'], rows)
-}
-
-/** A job of a later release has no readable time. */
-function ageOf(enqueuedAt: number, now: number): string {
-  return enqueuedAt === 0 ? '?' : shortAge(now - enqueuedAt)
 }

@@ -5,6 +5,7 @@ import { createDebug } from '../../common/debug.js'
 import type { Steps } from '../../common/pure/slices.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { MemberList } from '../member-list.js'
+import type { QueueOverview } from '../../work/index.js'
 import type { QueuePoller } from '../queue-poller.js'
 import { Refusal } from '../errors.js'
 import type { Guard } from '../guard.js'
@@ -34,7 +35,7 @@ const changesMax = 20_000
 export interface LiveFeedParts {
   readonly port: PeerPort
   readonly members: MemberList
-  readonly queue: QueuePoller
+  readonly queue: QueuePoller<QueueOverview>
 }
 
 /**

@@ -53,6 +53,26 @@ export interface JobRow {
   readonly error?: { readonly code: string; readonly message: string; readonly peer?: string; readonly stack?: string }
 }
 
+/** The answer of `GET /jobs/<token>/status?preview=`. A finished job has lost the fields of its enqueuing. */
+export interface JobStatusRow extends Partial<JobRow> {
+  readonly token: string
+  readonly state: 'waiting' | 'delayed' | 'running' | 'dead' | 'done' | 'failed' | 'unknown'
+  readonly name?: string
+  /** The result as a short text, unless it is large. */
+  readonly result?: string
+  /** Unix time in milliseconds. */
+  readonly finishedAt?: number
+}
+
+/** The answer of `GET /queues/<name>?state=finished`. */
+export interface FinishedRows {
+  readonly jobs: readonly JobStatusRow[]
+  /** Absent on the last page. */
+  readonly next?: string
+  /** The list covers only this many of the newest outcomes of all names. */
+  readonly among: number
+}
+
 /** The jobs of a name in one state, as in the answer of `GET /queues/<name>?state=`. */
 export interface JobPage {
   readonly jobs: readonly JobRow[]
@@ -323,6 +343,16 @@ export interface QueueRow {
   readonly perSecond: number | null
   /** The peers that serve the name from another queue, with commas between them; usually empty. */
   readonly otherQueues?: string
+  /** The number of live peers that take these jobs. Releases up to 1.3.0 lack this field and the following ones. */
+  readonly workers?: number
+  /** The first ten of them, with commas between them. */
+  readonly workerNames?: string
+  /** Whether jobs wait without a worker. */
+  readonly isUnserved?: boolean
+  /** Since when the oldest waiting job is due. Null if none waits, or the engine does not know. */
+  readonly oldestDueAt?: number | null
+  /** The counts that are only lower bounds, such as `waiting,dead`; usually empty. */
+  readonly atLeast?: string
 }
 
 /** A seed that refuses the peer. */

@@ -1,4 +1,4 @@
-import type { QueueInfo } from '../../work/index.js'
+import type { QueueOverview } from '../../work/index.js'
 import type { QueuePoller } from '../queue-poller.js'
 import type { QueueRow, QueueState } from './protocol.js'
 
@@ -12,12 +12,12 @@ export class QueueStatus {
   rows: readonly QueueRow[] = []
   /** A new object after each change. Null without a queue. */
   state: QueueState | null = null
-  readonly #poller: QueuePoller
+  readonly #poller: QueuePoller<QueueOverview>
   readonly #now: () => number
-  #answer: ReturnType<QueuePoller['query']>
+  #answer: ReturnType<QueuePoller<QueueOverview>['query']>
 
   /** @param now returns unix time in ms */
-  constructor(poller: QueuePoller, now: () => number) {
+  constructor(poller: QueuePoller<QueueOverview>, now: () => number) {
     this.#poller = poller
     this.#now = now
   }
@@ -38,21 +38,43 @@ export class QueueStatus {
     })
   }
 
-  #receive(queues: readonly QueueInfo[] | undefined): void {
+  #receive(queues: readonly QueueOverview[] | undefined): void {
     const { silentSince = null, more = 0 } = this.state ?? {}
     if (queues === undefined) {
       if (silentSince === null) this.state = { silentSince: this.#now(), more }
       return
     }
-    this.rows = queues.slice(0, rowsMax).map(rowOf)
+    this.rows = (queues.length > rowsMax ? queues.toSorted((a, b) => urgencyOf(b) - urgencyOf(a)) : queues)
+      .slice(0, rowsMax)
+      .map(rowOf)
     const omitted = queues.length - this.rows.length
     if (silentSince !== null || omitted !== more) this.state = { silentSince: null, more: omitted }
   }
 }
 
-function rowOf(info: QueueInfo): QueueRow {
+/** Names in trouble keep their rows when there are too many names. */
+function urgencyOf({ isUnserved, dead = 0, waiting }: QueueOverview): number {
+  return dead > 0 ? 3 : isUnserved ? 2 : Math.min(waiting, 1)
+}
+
+function rowOf(info: QueueOverview): QueueRow {
   const { name, waiting, delayed = null, running = null, dead = null, unreadable = 0 } = info
-  const { isPaused = false, perSecond = null } = info
+  const { isPaused = false, perSecond = null, workers, isUnserved, oldestDueAt = null, atLeast } = info
   const otherQueues = info.otherQueues?.slice(0, peersMax).join(', ') ?? ''
-  return { key: name, waiting, delayed, running, dead, unreadable, isPaused, perSecond, otherQueues }
+  return {
+    key: name,
+    waiting,
+    delayed,
+    running,
+    dead,
+    unreadable,
+    isPaused,
+    perSecond,
+    otherQueues,
+    workers: workers.length,
+    workerNames: workers.slice(0, peersMax).join(', '),
+    isUnserved,
+    oldestDueAt,
+    atLeast: atLeast.join(),
+  }
 }

@@ -1,4 +1,4 @@
-import type { DeadJob, Dispatcher, JobInfo, RemoteError } from '../../work/index.js'
+import type { DeadJob, Dispatcher, JobStatus, RemoteError } from '../../work/index.js'
 import { beginSettings } from '../../work/options.js'
 import { refusalOf, Refusal } from '../errors.js'
 import { integer, type Exchange } from '../exchange.js'
@@ -7,6 +7,13 @@ import { listPieces } from '../json-pieces.js'
 import type { Route } from '../routes.js'
 
 const previewMax = 100_000
+/** Dead letters in a list without pages. */
+const lettersMax = 100
+const discardSchema = {
+  type: 'object',
+  properties: { name: { type: 'string' }, before: { type: ['string', 'number'] }, dryRun: { type: 'boolean' } },
+  required: ['name'],
+}
 const changeSchema = {
   type: 'object',
   properties: { isPaused: { type: 'boolean' }, perSecond: { type: ['number', 'null'] } },
@@ -19,8 +26,14 @@ export function queueRoutes(work: Dispatcher): Route[] {
       method: 'GET',
       path: '/queues',
       writes: false,
-      summary: 'The number of waiting, running and dead jobs by name. An empty list without a queue.',
-      answer: async (exchange) => exchange.jsonInPieces(listPieces(work.hasQueue ? await work.queues() : [])),
+      summary:
+        'The number of waiting, running and dead jobs by name. An empty list without a queue. ?overview=true adds ' +
+        'workers, the time of the oldest due job, and idle names that are served; large counts may be lower bounds.',
+      query: ['overview'],
+      answer: async (exchange) => {
+        const read = () => (exchange.query('overview') === 'true' ? work.overview() : work.queues())
+        await exchange.jsonInPieces(listPieces(work.hasQueue ? await read() : []))
+      },
     },
     {
       method: 'GET',
@@ -30,14 +43,47 @@ export function queueRoutes(work: Dispatcher): Route[] {
         'The oldest 100 dead letters of a job name: tokens, inputs up to 256 KiB, and errors. ?preview=1000 returns ' +
         'the inputs as text, cut to that many characters. With ?state=waiting, delayed, running or dead, a page of ' +
         'the jobs in that state: { jobs, next }. ?from= takes the next of the page before, and ?limit= the number of ' +
-        'jobs, 100 by default. There ?preview= adds the input as text, attempts, worker, and error with its stack.',
-      query: ['preview', 'state', 'limit', 'from'],
+        'jobs, 100 by default. There ?preview= adds the input as text, attempts, worker, and error with its stack. ' +
+        '?order=newest reverses both lists of dead letters. On PostgreSQL, ?state=finished lists recent outcomes.',
+      query: ['preview', 'state', 'limit', 'from', 'order', 'bounded'],
       answer: async (exchange) => {
-        const cut = exchange.query('preview')
-        const lengthMax = cut === undefined ? undefined : integer('preview', cut, 1, previewMax)
+        const lengthMax = previewIn(exchange)
         if (exchange.query('state') !== undefined) return exchange.json(200, await jobsIn(work, exchange, lengthMax))
         const letters = await dead(work, exchange)
-        await exchange.jsonInPieces(listPieces(letters.map((job) => letterOf(job, lengthMax))))
+        if (letters.length > lettersMax) exchange.response.setHeader('x-telepathine-more', 'true')
+        await exchange.jsonInPieces(listPieces(letters.slice(0, lettersMax).map((job) => letterOf(job, lengthMax))))
+      },
+    },
+    {
+      method: 'GET',
+      path: '/jobs/:token/status',
+      writes: true,
+      summary:
+        'What became of a job in the queue: state, attempts, input, and result or error with its stack. ' +
+        '?preview=1000 returns input and result as text, cut to that many characters.',
+      query: ['preview'],
+      answer: async (exchange) => {
+        const lengthMax = previewIn(exchange)
+        const job = await work.job(exchange.parameter('token'))
+        if (job === undefined) throw new Refusal(404, 'ERR_KEY', 'no job has this token, or its outcome has expired')
+        exchange.json(200, rowOf(job, lengthMax))
+      },
+    },
+    {
+      method: 'POST',
+      path: '/discards',
+      writes: true,
+      summary:
+        'Discards all dead letters of the job name in the body, or those enqueued before a time: ISO 8601 or unix ' +
+        'milliseconds. dryRun only counts them. Answers with { count, isCut }.',
+      takes: { schema: discardSchema },
+      answer: async (exchange) => {
+        // Ignoring ?before= or ?dryRun= would discard everything.
+        if (exchange.request.url?.includes('?') === true) {
+          throw new Refusal(400, 'ERR_OPTION', 'the options of /discards must be in the body, got a query')
+        }
+        const { name, ...options } = ((await exchange.body()) ?? {}) as { name: string }
+        exchange.json(200, await work.discardAll(name, options))
       },
     },
     {
@@ -84,33 +130,46 @@ export function queueRoutes(work: Dispatcher): Route[] {
   ]
 }
 
-async function jobsIn(work: Dispatcher, exchange: Exchange, lengthMax: number | undefined): Promise<object> {
-  const [state, limit, from] = ['state', 'limit', 'from'].map((name) => exchange.query(name))
-  const { jobs, next } = await work.jobs(exchange.parameter('name'), {
-    state: state as 'waiting',
-    details: lengthMax !== undefined,
-    ...(limit !== undefined && { limit: Number(limit) }),
-    ...(from !== undefined && { from }),
-  })
-  return { jobs: lengthMax === undefined ? jobs : jobs.map((job) => previewOf(job, lengthMax)), next }
+function previewIn(exchange: Exchange): number | undefined {
+  const cut = exchange.query('preview')
+  return cut === undefined ? undefined : integer('preview', cut, 1, previewMax)
 }
 
+async function jobsIn(work: Dispatcher, exchange: Exchange, lengthMax: number | undefined): Promise<object> {
+  const [state, limit, from, order] = ['state', 'limit', 'from', 'order'].map((name) => exchange.query(name))
+  const name = exchange.parameter('name')
+  const range = { from, limit: limit === undefined ? undefined : Number(limit) }
+  const page = await (state === 'finished'
+    ? work.finished(name, range)
+    : work.jobs(name, {
+        ...range,
+        state: state as 'waiting',
+        order: order as 'oldest' | undefined,
+        details: lengthMax !== undefined,
+        bounded: exchange.query('bounded') === 'true',
+      }))
+  return { ...page, jobs: page.jobs.map((job) => rowOf(job, lengthMax)) }
+}
+
+/** Reads one letter more than the answer has, to learn whether the list is cut. */
 async function dead(work: Dispatcher, exchange: Exchange): Promise<DeadJob[]> {
-  return work.hasQueue ? work.dead(exchange.parameter('name'), { large: false }) : []
+  const order = exchange.query('order') as 'oldest' | undefined
+  return work.hasQueue ? work.dead(exchange.parameter('name'), { large: false, limit: lettersMax + 1, order }) : []
 }
 
 function letterOf(job: DeadJob, lengthMax?: number): object {
-  return lengthMax === undefined ? { ...job, error: refusalOf(job.error).body } : previewOf(job, lengthMax)
+  return lengthMax === undefined ? { ...job, error: refusalOf(job.error).body } : rowOf(job, lengthMax)
 }
 
-/** A job with its input as a short text, and with the stack of its handler's error. */
-function previewOf({ input, error, ...rest }: JobInfo | DeadJob, lengthMax: number): object {
+/** A job with the stack of its handler's error. With `lengthMax`, its input or result is a short text. */
+function rowOf({ input, result, error, ...rest }: Partial<JobStatus>, lengthMax: number | undefined): object {
+  const shown = (value: unknown): unknown => (lengthMax === undefined ? value : preview(value, lengthMax))
   const thrown = error?.cause as Partial<RemoteError> | undefined
   // without the option `stacks`, a stack only names the peer
   const stack = thrown?.stack?.endsWith(`at ${thrown.peer}`) === false ? thrown.stack : undefined
   return {
     ...rest,
-    ...(rest.isLarge === false && { input: preview(input, lengthMax) }),
+    ...(rest.isLarge === false && (rest.state === 'done' ? { result: shown(result) } : { input: shown(input) })),
     ...(error !== undefined && { error: { ...refusalOf(error).body, stack } }),
   }
 }

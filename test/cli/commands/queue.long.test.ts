@@ -2,6 +2,7 @@ import t, { type Test } from 'tap'
 import { served } from '../../http/fixtures/ask.js'
 import { queued } from '../../http/fixtures/queued.js'
 import { telepathine } from '../fixtures/run.js'
+import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
 
 t.jobs = 2
@@ -22,18 +23,22 @@ t.test('what is in the queue is a table, or JSON', async (t) => {
   await work.enqueue('invoice', 2, { delay: 3_600_000 })
   await work.enqueue('mail/send', 3)
   const [table, json, open] = await Promise.all([run(), run('--json'), telepathine(t, ['queue', peer.name])])
-  t.strictSame(table, {
-    code: 0,
-    stdout: [
-      'JOB        WAITING  DELAYED  RUNNING  DEAD',
-      'invoice    1        1        0        0',
-      'mail/send  1        0        0        0',
-      '',
-    ].join('\n'),
-    stderr: '',
-  })
+  const ageless = (text: string): string => text.replaceAll(/\d+[sm] +/g, '0s      ')
+  t.strictSame(
+    { ...table, stdout: ageless(table.stdout) },
+    {
+      code: 0,
+      stdout: [
+        'JOB        WAITING  DELAYED  RUNNING  DEAD  OLDEST  WORKERS',
+        'invoice    1        1        0        0     0s      none',
+        'mail/send  1        0        0        0     0s      none',
+        '',
+      ].join('\n'),
+      stderr: '',
+    },
+  )
   t.strictSame(JSON.parse(json.stdout), await work.queues())
-  t.equal(open.stdout, table.stdout, 'figures take no token')
+  t.equal(ageless(open.stdout), ageless(table.stdout), 'figures take no token')
 })
 
 t.test('dead letters are shown, tried again and dropped, by those who have the token', async (t) => {
@@ -61,9 +66,9 @@ t.test('dead letters are shown, tried again and dropped, by those who have the t
     telepathine(t, ['queue', peer.name, 'a/b']),
   ])
   t.equal(table.code, 0)
-  t.match(table.stdout, /^TOKEN +AGE +ATTEMPTS +ERROR\n/)
-  t.match(table.stdout, new RegExp(`^${one} +\\d+s +1 +ERR_HANDLER: one is ill$`, 'm'))
-  t.match(table.stdout, new RegExp(`^${two} +\\d+s +1 +ERR_HANDLER: two is ill$`, 'm'))
+  t.match(table.stdout, /^TOKEN +AGE +ATTEMPTS +INPUT +ERROR\n/)
+  t.match(table.stdout, new RegExp(`^${one} +\\d+s +1 +"one" +ERR_HANDLER: one is ill$`, 'm'))
+  t.match(table.stdout, new RegExp(`^${two} +\\d+s +1 +"two" +ERR_HANDLER: two is ill$`, 'm'))
   const letters = JSON.parse(json.stdout) as { token: string; input: string; from: string }[]
   t.strictSame(
     new Map(letters.map(({ token, input, from }) => [token, `${input} ${from}`])),
@@ -139,4 +144,45 @@ t.test('a peer without a queue has nothing in it', async (t) => {
   const [all, dead] = await Promise.all([telepathine(t, ['queue', name]), telepathine(t, ['queue', name, 'x'])])
   t.match(all, { code: 0, stdout: /^JOB.*\n$/ })
   t.match(dead, { code: 0, stdout: /^TOKEN.*\n$/ })
+})
+
+t.test('the newest dead letters come first with a stack as text, and all can be discarded', async (t) => {
+  const peer = await served(t)
+  const work = new Dispatcher(peer, { queue: await openQueue('memory:'), stacks: true })
+  t.teardown(() => work.stop())
+  const run = (...args: string[]) => telepathine(t, ['queue', peer.name, ...args])
+  work.serve(
+    'mail',
+    function sendMail() {
+      throw new Error('no\u001b[2J\nstate     done')
+    },
+    { durable: true },
+  )
+  const tokens = await Promise.all(Array.from({ length: 101 }, (_, n) => work.enqueue('mail', n, { attempts: 1 })))
+  await Promise.allSettled(tokens.map((token) => work.outcome(token)))
+  const [table, json, job, counted, ...refused] = await Promise.all([
+    run('mail'),
+    run('mail', '--json'),
+    run('--job', tokens[7]!),
+    run('mail', '--discard-all', '--dry-run', '--before', '2200-01-01'),
+    run('mail', '--discard-all', '--before', ''),
+    run('--discard', tokens[0]!, '--dry-run'),
+  ])
+  const tokensIn = (text: string) =>
+    text
+      .trim()
+      .split('\n')
+      .slice(1)
+      .map((line) => line.slice(0, 24))
+  const rest = await run('mail', .../more: (.*)/.exec(table.stderr)![1]!.split(' '))
+  t.strictSame([...tokensIn(table.stdout), ...tokensIn(rest.stdout)], tokens.toReversed())
+  t.match([JSON.parse(json.stdout), json.stderr], [[{ input: 0 }], /may be more/])
+  t.match(job.stdout, /^state +dead\nattempts +1 of 1\n[^]*^input +7$/m)
+  for (const text of [table.stderr, job.stdout]) t.match(text, /no\\u001b\[2J\n {2}state +done\n +at sendMail/)
+  t.equal(counted.stdout, 'would discard 101\n')
+  t.match(refused, [
+    { code: 1, stderr: /before must be a time/ },
+    { code: 1, stderr: /need --discard-all/ },
+  ])
+  t.equal((await run('mail', '--discard-all')).stdout, 'discarded 101\n')
 })

@@ -144,6 +144,11 @@ t.test('the feed shows the queue, queries its engine once for all clients, and n
     isPaused: false,
     perSecond: null,
     otherQueues: '',
+    workers: 0,
+    workerNames: '',
+    isUnserved: true,
+    oldestDueAt: Math.floor((await work.jobs('invoice')).jobs[0]!.enqueuedAt),
+    atLeast: '',
   }
   t.strictSame([...two.mirror.queues.values()], [invoice])
   const seconds = (performance.now() - began) / 1_000

@@ -1,14 +1,14 @@
 import t from 'tap'
 import type { QueuePoller } from '../../../lib/http/queue-poller.js'
 import { QueueStatus } from '../../../lib/http/live/queue-status.js'
-import type { QueueInfo } from '../../../lib/work/index.js'
+import type { QueueOverview } from '../../../lib/work/index.js'
 
 /** A status with a fake poller. `update` sets its next answer. */
 function made() {
-  const next: { answer: ReturnType<QueuePoller['query']> } = { answer: undefined }
+  const next: { answer: ReturnType<QueuePoller<QueueOverview>['query']> } = { answer: undefined }
   let now = 1_000
-  const status = new QueueStatus({ query: () => next.answer } as QueuePoller, () => now++)
-  const update = async (answer: Promise<QueueInfo[] | undefined> | undefined): Promise<void> => {
+  const status = new QueueStatus({ query: () => next.answer } as QueuePoller<QueueOverview>, () => now++)
+  const update = async (answer: Promise<QueueOverview[] | undefined> | undefined): Promise<void> => {
     next.answer = answer
     status.update()
     await answer
@@ -17,7 +17,17 @@ function made() {
   return { status, update }
 }
 
-const info: QueueInfo = { name: 'a', waiting: 2, delayed: undefined, running: 1, dead: undefined }
+const info: QueueOverview = {
+  name: 'a',
+  waiting: 2,
+  delayed: undefined,
+  running: 1,
+  dead: undefined,
+  workers: ['w:1', 'w:2'],
+  isUnserved: false,
+  oldestDueAt: undefined,
+  atLeast: ['waiting'],
+}
 const row = {
   key: 'a',
   waiting: 2,
@@ -28,6 +38,11 @@ const row = {
   isPaused: false,
   perSecond: null,
   otherQueues: '',
+  workers: 2,
+  workerNames: 'w:1, w:2',
+  isUnserved: false,
+  oldestDueAt: null,
+  atLeast: 'waiting',
 }
 
 t.test('rows contain the last counts of the engine, and null for counts that it does not report', async (t) => {
@@ -56,7 +71,7 @@ t.test('while the engine does not answer, the last rows stay, with the time sinc
 
 t.test('without a queue there are no rows, even if an answer arrives late', async (t) => {
   const { status, update } = made()
-  let answer = (_: QueueInfo[]): void => undefined
+  let answer = (_: QueueOverview[]): void => undefined
   void update(new Promise((resolve) => (answer = resolve)))
   t.strictSame(status.state, { silentSince: null, more: 0 }, 'the engine has not answered yet')
   await update(undefined)
@@ -67,7 +82,15 @@ t.test('without a queue there are no rows, even if an answer arrives late', asyn
 
 t.test('names beyond the limit are counted, but have no rows', async (t) => {
   const { status, update } = made()
-  await update(Promise.resolve(Array.from({ length: 1_234 }, (_, i) => ({ ...info, name: `job ${i}` }))))
+  await update(
+    Promise.resolve(
+      Array.from({ length: 1_234 }, (_, i) => ({ ...info, name: `job ${i}`, dead: i === 1_233 ? 1 : 0 })),
+    ),
+  )
   t.equal(status.rows.length, 1_000)
+  t.ok(
+    status.rows.some(({ dead }) => dead === 1),
+    'a name with dead letters keeps its row',
+  )
   t.strictSame(status.state, { silentSince: null, more: 234 })
 })

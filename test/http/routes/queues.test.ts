@@ -135,3 +135,38 @@ t.test('all dead letters of a name are retried once, also while they fail again'
   t.match(await retry({ name: 'other' }), { json: { retried: 0 } })
   for (const body of [{}, null, 3]) t.match(await retry(body), { status: 400, json: { error: { code: 'ERR_KEY' } } })
 })
+
+t.test('the status of a job and the discarding need the token, and a mistake discards nothing', async (t) => {
+  const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
+  work.serve('mail', () => Promise.reject(new Error('no')), { durable: true })
+  const tokens = await Promise.all(Array.from({ length: 101 }, (_, n) => work.enqueue('mail', n, { attempts: 1 })))
+  await Promise.allSettled(tokens.map((token) => work.outcome(token)))
+  const send = (path: string, body?: object, secret = 'long-secret') =>
+    fetch(`http://${peer.name}${path}`, {
+      headers: { authorization: `Bearer ${secret}`, 'content-type': 'application/json' },
+      ...(body && { method: 'POST', body: JSON.stringify(body) }),
+    })
+  const [name, status] = ['mail', `/jobs/${tokens[7]}/status`]
+  t.equal((await send(status, undefined, 'wrong')).status, 401)
+  t.equal((await send('/discards', { name }, 'wrong')).status, 401)
+  t.equal((await send(`/jobs/${'A'.repeat(24)}/status`)).status, 404)
+  t.hasStrict(await (await send(status)).json(), {
+    state: 'dead',
+    input: 7,
+    error: { message: 'no', stack: undefined },
+  })
+  for (const body of [
+    {},
+    { name, before: null },
+    { name, before: '' },
+    { name, befor: 2e12 },
+    { name, dryRun: 'yes' },
+  ]) {
+    t.equal((await send('/discards', body)).status, 400)
+  }
+  t.equal((await send('/discards?before=2001-01-01', { name })).status, 400)
+  const newest = await send('/queues/mail?order=newest')
+  t.equal(newest.headers.get('x-telepathine-more'), 'true')
+  t.match(await newest.json(), { 0: { input: 100 }, 99: { input: 1 }, length: 100 })
+  t.strictSame(await (await send('/discards', { name })).json(), { count: 101, isCut: false })
+})

@@ -1,0 +1,127 @@
+/** Prints queues and jobs for the command `queue`. */
+import { escapedLines } from '../../common/escapes.js'
+import type { FinishedRows, JobPage, JobRow, JobStatusRow } from '../../http/live/protocol.js'
+import type { QueueInfo, QueueOverview } from '../../work/index.js'
+import { plain, print, printTable, shortAge, warn } from './output.js'
+
+/** A peer of a release up to 1.3.0 answers without the fields of the overview. */
+export type Queued = QueueInfo & Partial<QueueOverview>
+
+/** Most workers that a row names. */
+const workersMax = 3
+
+export function printQueues(queues: readonly Queued[]): void {
+  const now = Date.now()
+  const isAnyUnreadable = queues.some(({ unreadable }) => unreadable !== undefined)
+  const isAnyLimited = queues.some(({ isPaused, perSecond }) => isPaused ?? perSecond !== undefined)
+  const rows = queues.map((queue) => {
+    const { name, waiting, unreadable = 0, isPaused, perSecond, oldestDueAt, atLeast = [] } = queue
+    return [
+      name,
+      // some queues do not know every number
+      ...(['waiting', 'delayed', 'running', 'dead'] as const).map(
+        (state) => `${queue[state] ?? '?'}${atLeast.includes(state) ? '+' : ''}`,
+      ),
+      ...(isAnyUnreadable ? [String(unreadable)] : []),
+      oldestDueAt === undefined ? (waiting > 0 ? '?' : '-') : shortAge(now - oldestDueAt),
+      workersOf(queue),
+      ...(isAnyLimited
+        ? [[isPaused && 'paused', perSecond && `${perSecond}/s`].filter(Boolean).join(', ') || '-']
+        : []),
+    ]
+  })
+  const more = [...(isAnyUnreadable ? ['UNREADABLE'] : []), 'OLDEST', 'WORKERS', ...(isAnyLimited ? ['LIMIT'] : [])]
+  printTable(['JOB', 'WAITING', 'DELAYED', 'RUNNING', 'DEAD', ...more], rows)
+}
+
+function workersOf({ workers }: Queued): string {
+  if (workers === undefined) return '?'
+  const more = workers.length > workersMax ? `,+${workers.length - workersMax}` : ''
+  return workers.slice(0, workersMax).join() + more || 'none'
+}
+
+export function printPage({ jobs, next }: JobPage): void {
+  const now = Date.now()
+  const rows = jobs.map(({ token, enqueuedAt, from, key = '-', dueAt, progress }) => {
+    const detail = dueAt === undefined ? (JSON.stringify(progress) ?? '-') : `due in ${shortAge(dueAt - now)}`
+    return [token, ageOf(enqueuedAt, now), from, key, detail]
+  })
+  printTable(['TOKEN', 'AGE', 'FROM', 'KEY', 'PROGRESS'], rows)
+  if (next !== undefined) print(plain(`more: --from ${next}`))
+}
+
+export function printFinished({ jobs, next, among }: FinishedRows): void {
+  const now = Date.now()
+  const rows = jobs.map((job) => {
+    const { token, finishedAt = 0, state, attempts = '-', worker = '-', result } = job
+    return [token, ageOf(finishedAt, now), state, String(attempts), worker, errorOf(job) ?? valueOf(job, result)]
+  })
+  printTable(['TOKEN', 'AGE', 'STATE', 'ATTEMPTS', 'WORKER', 'OUTCOME'], rows)
+  if (next !== undefined) print(plain(`more: --from ${next}`))
+  warn(`this list covers the newest ${among} outcomes of all names`)
+}
+
+/** Only the table goes to stdout, from which scripts take the tokens. */
+export function printDead(letters: readonly JobRow[]): void {
+  const now = Date.now()
+  const rows = letters.map((job) => {
+    return [
+      job.token,
+      ageOf(job.enqueuedAt, now),
+      String(job.attempts ?? '?'),
+      valueOf(job, job.input),
+      errorOf(job) ?? '?',
+    ]
+  })
+  printTable(['TOKEN', 'AGE', 'ATTEMPTS', 'INPUT', 'ERROR'], rows)
+  const [first] = letters
+  const stack = first && stackOf(first)
+  if (first === undefined || stack === undefined) return
+  warn(`the stack of ${first.token}; --job <token> shows that of any job:`)
+  process.stderr.write(`${stack}\n`)
+}
+
+export function printJob(job: JobStatusRow): void {
+  const { token, name, state, attempts, attemptsMax, key, from, worker, progress } = job
+  const time = (at: number | undefined): string | undefined => (at ? new Date(at).toJSON() : undefined)
+  const fields = {
+    token,
+    name,
+    state: state === 'unknown' ? 'unknown: RabbitMQ cannot look up a job that waits' : state,
+    attempts: attempts === undefined || attemptsMax === undefined ? attempts : `${attempts} of ${attemptsMax}`,
+    key,
+    from,
+    enqueued: time(job.enqueuedAt),
+    due: time(job.dueAt),
+    finished: time(job.finishedAt),
+    worker,
+    progress: JSON.stringify(progress),
+    [state === 'done' ? 'result' : 'input']:
+      job.isLarge === undefined ? undefined : valueOf(job, job.result ?? job.input),
+    error: errorOf(job),
+  }
+  for (const [field, value] of Object.entries(fields))
+    if (value !== undefined) print(plain(`${field.padEnd(10)}${value}`))
+  const stack = stackOf(job)
+  if (stack !== undefined) print(`stack\n${stack}`)
+}
+
+function valueOf({ isLarge }: Partial<JobRow>, text: string | undefined): string {
+  return text ?? (isLarge ? '(large)' : '?')
+}
+
+function errorOf({ error }: Partial<JobRow>): string | undefined {
+  return error && `${error.code}: ${error.message}`
+}
+
+/** Each line is indented, so that an error's message cannot pose as a field. */
+function stackOf({ error }: Partial<JobRow>): string | undefined {
+  if (error?.code !== 'ERR_HANDLER') return undefined
+  const stack = error.stack ?? "not stored: see the worker's logger, or give its Dispatcher the option stacks"
+  return escapedLines(stack).replaceAll(/^/gm, '  ')
+}
+
+/** A job of a later release has no readable time. */
+function ageOf(enqueuedAt: number, now: number): string {
+  return enqueuedAt === 0 ? '?' : shortAge(now - enqueuedAt)
+}
