@@ -18,7 +18,7 @@ const views = ['cluster', 'state', 'events', 'work', 'queues'] as const
 
 /** The whole page: a header, one of the views, and the details of the selected peer. */
 export function App({ feed }: { readonly feed: Feed }) {
-  const hash = useHash()
+  const [hash, query = ''] = useHash().split('?')
   const view = views.find((name) => name === hash) ?? 'cluster'
   const [chosen, choose] = useState<string>()
   const [state, setState] = useState<StateQuery>({ text: '', peer: '' })
@@ -40,7 +40,7 @@ export function App({ feed }: { readonly feed: Feed }) {
       {view === 'state' && <StateView query={state} change={setState} />}
       {view === 'events' && <Events query={events} change={setEvents} />}
       {view === 'work' && <Work />}
-      {view === 'queues' && <Queues />}
+      {view === 'queues' && <Queues query={new URLSearchParams(query)} />}
       <Details />
       <dialog ref={help} aria-label="Keyboard">
         <h2>Keyboard</h2>

@@ -13,6 +13,7 @@ import { Dispatcher, openQueue, type DispatcherOptions } from '../../lib/work/in
 import { Script, top } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { ask, served } from '../http/fixtures/ask.js'
+import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
 import { buildPage, complaints, openBrowser } from './fixtures/browser.js'
 import { Stage } from './fixtures/stage.js'
 
@@ -397,7 +398,6 @@ t.test('the queues view lists jobs in pages, shows stacks and throughput, and re
   clearInterval(calls)
   await choose('dead')
   await shows(page, '.letters li', `1 attempt on ${a.name}`)
-  await page.getByText('Stack').first().click()
   t.match(await page.locator('.letters pre').first().innerText(), /^RangeError: no such address\n +at sendMail/)
   t.strictSame(await flaws(page), [])
   isWell = true
@@ -406,6 +406,106 @@ t.test('the queues view lists jobs in pages, shows stacks and throughput, and re
   await t.resolves(Promise.all(tokens.map((token) => work.outcome(token))))
   t.strictSame(found, [])
 })
+
+t.test(
+  "the page answers an operator's five questions on PostgreSQL",
+  { skip: noPostgres ?? false, timeout: 180_000 },
+  async (t) => {
+    const server = await postgres()
+    const [a, b] = [await served(t), await served(t)]
+    b.addPeer(a.name)
+    const queue = await openQueue(server.url)
+    const [work, worker] = [new Dispatcher(a, { queue }), new Dispatcher(b, { queue, stacks: true })]
+    t.teardown(async () => {
+      await Promise.all([work.stop({ grace: 0 }), worker.stop({ grace: 0 })])
+      await queue.close()
+      await server.remove()
+    })
+    function sendMail({ fault }: { fault?: string }): string {
+      if (fault !== undefined) throw new Error(fault)
+      return '<b>sent</b>'
+    }
+    worker.serve('mail', sendMail, { durable: true })
+    work.serve('sms', sendMail, { durable: true })
+    const run = async (input: object, name = 'mail'): Promise<string> => {
+      const token = await work.enqueue(name, input, { attempts: 1 })
+      await work.outcome(token).catch(() => undefined)
+      return token
+    }
+    const { page, found } = await open(t, a)
+    const click = (role: 'link' | 'button', name: string | RegExp) => page.getByRole(role, { name }).click()
+    /** Checks a view on a phone and on a desk. `SHOTS` names a folder for screenshots. */
+    const inspect = async (view: string): Promise<void> => {
+      for (const width of [375, 1280]) {
+        await page.setViewportSize({ width, height: 800 })
+        t.equal(await page.evaluate('document.documentElement.scrollWidth'), width, `${view} fits ${width} pixels`)
+        t.strictSame(await flaws(page), [])
+        if (process.env['SHOTS']) await page.screenshot({ path: join(process.env['SHOTS'], `${view}-${width}.png`) })
+      }
+    }
+
+    // Is anything wrong?
+    const done = await run({})
+    await shows(page, '.health.good', '2 of 2 peers alive')
+    await work.enqueue('report?a&b', 'March')
+    await shows(page, '.health.warn', 'report?a&b has 1 waiting job and no worker.')
+    await Promise.all(Array.from({ length: 120 }, () => run({ fault: 'mailbox is full' })))
+    const newest = await run({ fault: '<img src=x> password has expired' })
+    await shows(page, '.figures', /Dead letters121 No worker1 waitingOldest due job\d+.(s|min) report/)
+    t.equal((await ask(a, '/readyz')).status, 200)
+    await inspect('front')
+    await click('link', /^Oldest due job/)
+    await shows(page, '.jobs', /No peer of this cluster serves this name.*"March"/)
+    await inspect('unserved')
+    await page.goBack()
+
+    // What has just failed, and why?
+    await click('link', 'mail has 121 dead letters.')
+    await shows(page, '.letters li:first-child', `<img src=x> password has expired"}${newest}`)
+    t.match(await page.locator('.letters pre').first().innerText(), /^Error: <img src=x> password.*\n +at sendMail/)
+    await shows(page, '.pages', 'newest first; there are more')
+    await inspect('dead')
+
+    // What became of this job?
+    const search = async (token: string, text: RegExp): Promise<void> => {
+      await page.getByLabel('Find a job').fill(` ${token} `)
+      await page.keyboard.press('Enter')
+      await shows(page, '.jobs', text)
+    }
+    await search(done, /State: done, in mail.*"<b>sent<\/b>".*1 attempt/)
+    await search(await run({ fault: 'no credit' }, 'sms'), /State: dead, in sms.*no credit.*the option stacks: true/)
+    await inspect('job')
+    await click('button', 'Discard')
+    await shows(page, '.jobs', /State: failed.*the job was discarded/)
+    await click('button', 'Close')
+
+    // Is this queue working?
+    await shows(page, '.queues .row', 'sms000001')
+    await inspect('names')
+    await click('button', 'mail')
+    await click('button', 'finished')
+    await shows(page, '.jobs', `1 worker: ${b.name}`)
+    await shows(page, '.jobs', `among the newest 10,000 of all names are listed.done "<b>sent</b>"${done}`)
+    await inspect('finished')
+
+    // How do I clean up?
+    await click('button', 'dead 121')
+    await click('button', 'Discard older…')
+    t.equal(await page.locator('.bulk p').count(), 0, 'a missing time is refused')
+    await page.getByLabel('Enqueued before').fill('2001-01-01T00:00')
+    await click('button', 'Discard older…')
+    await shows(page, '.bulk', 'There are no dead letters enqueued before 2001-01-01 00:00:00.')
+    await click('button', 'Discard all…')
+    await shows(page, '.question', 'Discard 121 dead letters?')
+    await inspect('discard')
+    await click('button', 'Keep them')
+    await click('button', 'Discard all…')
+    await click('button', 'Yes, discard')
+    await shows(page, '.jobs', /Discarded 121 dead letters.*No dead letters/)
+    t.strictSame(await work.dead('mail'), [])
+    t.strictSame(found, [])
+  },
+)
 
 t.test('the queues view warns of a peer that serves the same name from another queue', async (t) => {
   const a = await served(t)
@@ -421,7 +521,7 @@ t.test('the queues view warns of a peer that serves the same name from another q
   await t.resolves(shows(page, '.lost', `Another queue serves mail on ${b.name}.`))
 })
 
-t.test('without lists in the engine, the queues view shows the first dead letters', async (t) => {
+t.test('without lists in the engine, the queues view shows the newest dead letters', async (t) => {
   const a = await served(t)
   const queue = await openFolder(t)
   Object.defineProperty(queue.engine, 'lists', { value: undefined })
@@ -454,14 +554,14 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
   await work.enqueue('report', 1, { delay: 3_600_000 })
   await page.getByRole('link', { name: 'queues' }).click()
   const row = (name: string) => page.locator('.queues .row').filter({ hasText: name })
-  const cells = (name: string) => row(name).locator('.cell').allTextContents()
+  const cells = (name: string) => row(name).locator('.cell:not(.c-oldest)').allTextContents()
   // the last job: an earlier count may have only some of them
   await shows(page, '.queues .row', 'report')
   t.strictSame(
     [await cells('mail/send'), await cells('report')],
     [
-      ['mail/send', '2', '0', '0', '0', '0', ''],
-      ['report', '0', '1', '0', '0', '0', ''],
+      ['mail/send', '2', '0', '0', '0', '0', 'none', ''],
+      ['report', '0', '1', '0', '0', '0', '0', ''],
     ],
   )
   let isWell = false
@@ -505,7 +605,7 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
 
   queue.engine.depths = () => Promise.reject(new Error('the server is gone'))
   await shows(page, '.lost', 'The queue does not answer. The figures are ')
-  t.strictSame(await cells('report'), ['report', '0', '1', '0', '0', '0', ''], 'as it was')
+  t.strictSame(await cells('report'), ['report', '0', '1', '0', '0', '0', '0', ''], 'as it was')
   await work.stop()
   await shows(page, '.empty', 'This peer has no queue.')
   await page.getByRole('link', { name: 'queues' }).waitFor({ state: 'detached' })

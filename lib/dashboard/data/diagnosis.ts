@@ -1,11 +1,17 @@
 import type { PeerRow, ProblemRow, RefusalRow, RumourRow } from '../../http/live/protocol.js'
 import type { Mirror } from '../../http/live/mirror.js'
 import { clock, plural, some, visible } from './format.js'
+import { type QueueFinding, queueFindings } from './queue-health.js'
 
 /** The health of a cluster, in sentences for operators. The most severe problem comes first. */
 export interface Diagnosis {
   readonly level: 'good' | 'warn' | 'bad'
   readonly lines: readonly string[]
+}
+
+/** The health of the cluster and of its queue. */
+interface PageDiagnosis extends Diagnosis {
+  readonly findings: readonly QueueFinding[]
 }
 
 /** Peers that failed within this time may have failed for the same reason. */
@@ -17,9 +23,22 @@ const groupShareMin = 0.1
 const sentencesMax = 3
 
 /** The diagnosis of the peer that the page shows. Undefined before the first snapshot. */
-export function diagnosisOf({ self, peers, rumours, refusals, problems }: Mirror): Diagnosis | undefined {
+export function diagnosisOf({
+  self,
+  peers,
+  rumours,
+  refusals,
+  problems,
+  queue,
+  queues,
+}: Mirror): PageDiagnosis | undefined {
+  if (!self) return undefined
   const rows = <Row>(table: ReadonlyMap<string, Row>): Row[] => [...table.values()]
-  return self && diagnose(self.name, rows(peers), rows(rumours), rows(refusals), rows(problems))
+  const cluster = diagnose(self.name, rows(peers), rows(rumours), rows(refusals), rows(problems))
+  const findings = queueFindings(queue, rows(queues))
+  return findings.length > 0 && cluster.level === 'good'
+    ? { level: 'warn', lines: [], findings }
+    : { ...cluster, findings }
 }
 
 /** Diagnoses a cluster from the tables of one peer, named `self`. */

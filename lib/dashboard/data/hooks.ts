@@ -40,9 +40,12 @@ const pollMs = 2_000
 
 /**
  * The last JSON answer to a GET request, which is repeated unless the peer refuses its options. Also returns a function
- * that repeats it at once, and the error of the last request.
+ * that repeats it at once, and the error of the last request. An answer that `isFinal` ends the repetition too.
  */
-export function usePolled<T>(path: string): readonly [last: T | undefined, reload: () => void, problem?: string] {
+export function usePolled<T>(
+  path: string,
+  isFinal?: (value: T) => boolean,
+): readonly [last: T | undefined, reload: () => void, problem?: string] {
   const { feed } = useShared()
   const [round, setRound] = useState(0)
   const [last, setLast] = useState<{ readonly path: string; readonly value: T }>()
@@ -53,9 +56,10 @@ export function usePolled<T>(path: string): readonly [last: T | undefined, reloa
     let timer: ReturnType<typeof setTimeout> | undefined
     void request(feed, 'GET', path).then(({ isOk, text }) => {
       if (!isCurrent) return
-      if (isOk) setLast({ path, value: JSON.parse(text) as T })
+      const value = isOk ? (JSON.parse(text) as T) : undefined
+      if (value !== undefined) setLast({ path, value })
       setProblem(isOk ? undefined : text)
-      if (isOk || !text.startsWith('ERR_OPTION')) timer = setTimeout(reload, pollMs)
+      if (value === undefined ? !text.startsWith('ERR_OPTION') : !isFinal?.(value)) timer = setTimeout(reload, pollMs)
     })
     return () => {
       isCurrent = false

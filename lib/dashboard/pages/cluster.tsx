@@ -1,10 +1,11 @@
-import type { PeerRow } from '../../http/live/protocol.js'
+import type { PeerRow, QueueRow } from '../../http/live/protocol.js'
 import { sampleFields } from '../../http/live/protocol.js'
 import { Lag, Traffic } from '../parts/charts.js'
 import { diagnosisOf } from '../data/diagnosis.js'
 import { Disputes } from './disputes.js'
-import { bytes, count, lagged, plural, rate } from '../data/format.js'
-import { useFeed } from '../data/hooks.js'
+import { bytes, count, lagged, plural, rate, span, visible } from '../data/format.js'
+import { useFeed, useNow } from '../data/hooks.js'
+import { queuesLink, totalOf, troubledOf } from '../data/queue-health.js'
 import { Peers } from './peers.js'
 import { Ring } from '../parts/ring.js'
 import { Panel } from '../parts/text.js'
@@ -14,7 +15,10 @@ export function Cluster() {
   return (
     <main class="cluster">
       <Health />
-      <Figures />
+      <div class="key-figures">
+        <Figures />
+        <QueueFigures />
+      </div>
       <Panel title="Ring" className="ring-panel" note="each peer observes the ones before it">
         <Ring />
       </Panel>
@@ -29,15 +33,19 @@ export function Cluster() {
 }
 
 function Health() {
-  const { mirror } = useFeed('peers', 'rumours', 'refusals', 'problems', 'status')
+  const { mirror } = useFeed('peers', 'rumours', 'refusals', 'problems', 'queues', 'status')
   const diagnosis = diagnosisOf(mirror)
   if (!diagnosis) return null
-  const { level, lines } = diagnosis
+  const { level, lines, findings } = diagnosis
+  const ofCluster = lines.map((line) => <p key={line}>{line}</p>)
+  const ofQueue = findings.map(({ text, link }, at) => (
+    <p key={at}>
+      <a href={link}>{text}</a>
+    </p>
+  ))
   return (
     <section class={`health ${level}`} aria-label="Cluster health" aria-live="polite">
-      {lines.map((line) => (
-        <p key={line}>{line}</p>
-      ))}
+      {level === 'bad' ? [...ofCluster, ...ofQueue] : [...ofQueue, ...ofCluster]}
     </section>
   )
 }
@@ -71,12 +79,65 @@ function Figures() {
   )
 }
 
-function Figure({ name, value, note = '' }: { readonly name: string; readonly value: string; readonly note?: string }) {
+/** The key figures of the queue. Each leads to the name that contributes most. */
+function QueueFigures() {
+  const { queue, queues } = useFeed('queues', 'status').mirror
+  const now = useNow()
+  if (queue === null) return null
+  const rows = [...queues.values()]
+  const { dead, unserved } = troubledOf(rows)
+  const [oldest] = rows
+    .filter(({ oldestDueAt }) => oldestDueAt)
+    .sort((a, b) => (a.oldestDueAt ?? 0) - (b.oldestDueAt ?? 0))
+  const linkTo = (row: QueueRow | undefined, state: string): string => queuesLink(row && { name: row.key, state })
+  const unknown = { value: '–', note: 'not on this engine' }
+  const noAge = rows.some(({ delayed }) => delayed === null) ? unknown : { value: 'none' }
+  return (
+    <dl class="figures">
+      <Figure
+        name="Dead letters"
+        link={linkTo(dead[0], 'dead')}
+        {...(rows.some((row) => row.dead === null) ? unknown : { value: totalOf(dead, 'dead') })}
+      />
+      <Figure
+        name="No worker"
+        link={linkTo(unserved[0], 'waiting')}
+        value={totalOf(unserved, 'waiting')}
+        note="waiting"
+      />
+      <Figure
+        name="Oldest due job"
+        link={linkTo(oldest, 'waiting')}
+        {...(oldest?.oldestDueAt
+          ? {
+              value: span(now - oldest.oldestDueAt),
+              note: `${visible(oldest.key)}${oldest.isPaused ? ', paused' : ''}`,
+            }
+          : noAge)}
+      />
+    </dl>
+  )
+}
+
+function Figure(props: {
+  readonly name: string
+  readonly value: string
+  readonly note?: string
+  readonly link?: string
+}) {
+  const { name, value, note = '', link } = props
   return (
     <div>
       <dt>{name}</dt>
       <dd>
-        {value} <span class="note">{note}</span>
+        {link === undefined ? (
+          value
+        ) : (
+          <a href={link} aria-label={`${name}: ${value}`}>
+            {value}
+          </a>
+        )}{' '}
+        <span class="note">{note}</span>
       </dd>
     </div>
   )

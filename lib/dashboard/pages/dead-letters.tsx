@@ -1,16 +1,20 @@
 import { useEffect, useState } from 'preact/hooks'
 import type { JobRow, QueueRow } from '../../http/live/protocol.js'
-import { count } from '../data/format.js'
+import { count, date, plural } from '../data/format.js'
 import { useShared } from '../data/hooks.js'
+import { fieldsOf } from '../parts/form.js'
 import { JobList, lengthMax } from '../parts/job-item.js'
 import { pathOf, request } from '../data/request.js'
 import { Text } from '../parts/text.js'
 
+/** The peer ends a list without pages after so many. */
+const lettersMax = 100
+
 /**
- * The first dead letters of one job name, for an engine without lists. Reading them is work for its server, so they are
- * loaded only when their number changes.
+ * The newest dead letters of one job name, for an engine without lists. Reading them is work for its server, so they
+ * are loaded only when their number changes.
  */
-export function FirstDeadLetters({ row: { key: name, dead } }: { readonly row: QueueRow }) {
+export function NewestDeadLetters({ row: { key: name, dead } }: { readonly row: QueueRow }) {
   const { feed } = useShared()
   const [round, setRound] = useState(0)
   const [found, setFound] = useState<{ readonly of: string; readonly letters: readonly JobRow[] | string }>()
@@ -21,7 +25,7 @@ export function FirstDeadLetters({ row: { key: name, dead } }: { readonly row: Q
     // one request at a time, however fast jobs fail
     if (isBusy || found?.of === wanted) return
     setBusy(true)
-    void request(feed, 'GET', `${pathOf('queues', name)}?preview=${lengthMax}`).then(({ isOk, text }) => {
+    void request(feed, 'GET', `${pathOf('queues', name)}?order=newest&preview=${lengthMax}`).then(({ isOk, text }) => {
       setFound({ of: wanted, letters: isOk ? (JSON.parse(text) as JobRow[]) : text })
       setBusy(false)
     })
@@ -32,7 +36,7 @@ export function FirstDeadLetters({ row: { key: name, dead } }: { readonly row: Q
   return (
     <>
       <p class="faint">
-        {isText || letters.length >= (dead ?? 0) ? '' : `the first ${letters.length} of ${count(dead ?? 0)} `}
+        {isText ? '' : cutOf(letters.length, dead)}
         <button type="button" class="link" onClick={reload} disabled={isBusy}>
           refresh
         </button>
@@ -43,6 +47,74 @@ export function FirstDeadLetters({ row: { key: name, dead } }: { readonly row: Q
         </p>
       ) : (
         <JobList jobs={letters} state="dead" reload={reload} />
+      )}
+    </>
+  )
+}
+
+function cutOf(listed: number, dead: number | null): string {
+  if (dead !== null) return listed < dead ? `The newest ${listed} of ${count(dead)}; this engine has no pages. ` : ''
+  return listed < lettersMax ? '' : `The newest ${listed} among up to 10,000; there may be more. `
+}
+
+/** Which dead letters of a name to discard. */
+interface Selection {
+  readonly before?: number
+}
+
+/** Discards all dead letters of a name, or the old ones, after it has shown their number and asked. */
+export function DiscardAll({ name, done }: { readonly name: string; readonly done: () => void }) {
+  const { feed } = useShared()
+  const [step, setStep] = useState<{ text: string; asks?: Selection; isBusy?: true; isBad?: true }>({ text: '' })
+  const send = async (selection: Selection, dryRun: boolean): Promise<void> => {
+    setStep({ text: dryRun ? 'Counting…' : 'Discarding…', isBusy: true })
+    const { isOk, text } = await request(feed, 'POST', '/discards', { name, ...selection, dryRun })
+    if (!isOk) return setStep({ text, isBad: true })
+    const found = JSON.parse(text) as { count: number; isCut: boolean }
+    const when = selection.before === undefined ? '' : ` enqueued before ${date(selection.before)}`
+    const letters = `${found.isCut ? 'at least ' : ''}${plural(found.count, 'dead letter')}${when}`
+    if (!dryRun) {
+      done()
+      return setStep({ text: `Discarded ${letters}.` })
+    }
+    if (found.count === 0 && !found.isCut) return setStep({ text: `There are no dead letters${when}.` })
+    setStep({ text: `Discard ${letters}? This cannot be undone.`, asks: selection })
+  }
+  const submit = (event: SubmitEvent): void => {
+    event.preventDefault()
+    void send({ before: new Date(fieldsOf(event)('before')).getTime() }, true)
+  }
+  const { text, asks, isBusy = false, isBad } = step
+  return (
+    <>
+      <button type="button" disabled={isBusy} onClick={() => void send({}, true)}>
+        Discard all…
+      </button>
+      <form
+        class="act"
+        aria-label="Discard old dead letters"
+        onSubmit={submit}
+        onInput={() => asks && setStep({ text: '' })}
+      >
+        <input type="datetime-local" name="before" aria-label="Enqueued before" required />
+        <button type="submit" disabled={isBusy}>
+          Discard older…
+        </button>
+      </form>
+      {text !== '' && (
+        <p class={asks ? 'question' : isBad ? 'bad' : ''} role="alert">
+          <Text of={text} />
+          {asks && (
+            <>
+              <button type="button" onClick={() => void send(asks, false)}>
+                Yes, discard
+              </button>
+              <button type="button" onClick={() => setStep({ text: '' })}>
+                Keep them
+              </button>
+            </>
+          )}
+        </p>
       )}
     </>
   )

@@ -1,23 +1,39 @@
 import { useState } from 'preact/hooks'
-import type { JobPage, QueueRow } from '../../http/live/protocol.js'
+import type { FinishedRows, JobPage, QueueRow } from '../../http/live/protocol.js'
 import { Throughput } from '../parts/charts.js'
-import { FirstDeadLetters } from './dead-letters.js'
+import { DiscardAll, NewestDeadLetters } from './dead-letters.js'
 import { Form, useActions, useWriteAccess } from '../parts/form.js'
-import { count } from '../data/format.js'
+import { count, plural } from '../data/format.js'
 import { usePolled } from '../data/hooks.js'
 import { JobList, jobStates, lengthMax, type JobState } from '../parts/job-item.js'
+import { countedStates, queuesLink, totalOf } from '../data/queue-health.js'
 import { pathOf } from '../data/request.js'
 import { Text } from '../parts/text.js'
 
 /** Jobs on a page. */
 const pageSize = 20
 
+/** The list that a name opens with. */
+export function firstStateOf(row: QueueRow): JobState {
+  return countedStates.findLast((each) => (row[each] ?? 0) > 0) ?? 'running'
+}
+
 /** The jobs of one name: their throughput, and a list for each state. Pauses and resumes the name. */
-export function Jobs({ row, close }: { readonly row: QueueRow; readonly close: () => void }) {
+export function Jobs({
+  row,
+  wanted,
+  close,
+}: {
+  readonly row: QueueRow
+  readonly wanted: string | undefined
+  readonly close: () => void
+}) {
   const { mayWrite, why } = useWriteAccess()
   const act = useActions()
-  const { key: name, isPaused, perSecond } = row
-  const [state, setState] = useState(() => jobStates.findLast((each) => (row[each] ?? 0) > 0) ?? 'running')
+  const { key: name, isPaused, perSecond, workers = 0, workerNames = '' } = row
+  const [first] = useState(() => firstStateOf(row))
+  const [cleanups, setCleanups] = useState(0)
+  const state = jobStates.find((each) => each === wanted) ?? first
   return (
     <aside class="value jobs" aria-label="Jobs of one name">
       <header>
@@ -35,6 +51,18 @@ export function Jobs({ row, close }: { readonly row: QueueRow; readonly close: (
           ✕
         </button>
       </header>
+      <p class={row.isUnserved ? 'bad' : ''}>
+        {workers === 0 ? (
+          <>
+            No peer of this cluster serves this name with <code>durable: true</code>.
+          </>
+        ) : (
+          <>
+            {plural(workers, 'worker')}: <Text of={workerNames} />
+            {workers > workerNames.split(', ').length && ', …'}
+          </>
+        )}
+      </p>
       {perSecond !== null && <p>At most {count(perSecond)} of these jobs begin in a second.</p>}
       <Throughput name={name} />
       {!mayWrite ? (
@@ -48,19 +76,24 @@ export function Jobs({ row, close }: { readonly row: QueueRow; readonly close: (
                 type="button"
                 class="chip"
                 aria-pressed={each === state}
-                onClick={() => setState(each)}
+                onClick={() => location.replace(queuesLink({ name, state: each }))}
               >
                 {each}
-                {row[each] !== null && ` ${count(row[each])}`}
+                {each !== 'finished' && row[each] !== null && ` ${totalOf([row], each)}`}
               </button>
             ))}
           </div>
-          {state === 'dead' && row.dead !== 0 && (
-            <Form label="Retry all" about={`of ${name}`} act={act('POST', '/retries', { name })}>
-              {null}
-            </Form>
+          {state === 'dead' && (
+            <div class="bulk">
+              {row.dead !== 0 && (
+                <Form label="Retry all" about={`of ${name}`} act={act('POST', '/retries', { name })}>
+                  {null}
+                </Form>
+              )}
+              <DiscardAll name={name} done={() => setCleanups(cleanups + 1)} />
+            </div>
           )}
-          <Pages key={state} row={row} state={state} />
+          <Pages key={`${state} ${cleanups}`} row={row} state={state} />
         </>
       )}
     </aside>
@@ -71,13 +104,17 @@ export function Jobs({ row, close }: { readonly row: QueueRow; readonly close: (
 function Pages({ row, state }: { readonly row: QueueRow; readonly state: JobState }) {
   // where each page after the first begins, up to the shown one
   const [starts, setStarts] = useState<readonly string[]>([])
-  const query = `state=${state}&limit=${pageSize}&preview=${lengthMax}`
+  const query = `state=${state}&limit=${pageSize}&preview=${lengthMax}&${state === 'dead' ? 'order=newest' : 'bounded=true'}`
   const from = starts.length === 0 ? '' : `&from=${starts.at(-1)}`
-  const [page, reload, problem] = usePolled<JobPage>(`${pathOf('queues', row.key)}?${query}${from}`)
+  const [page, reload, problem] = usePolled<JobPage | FinishedRows>(`${pathOf('queues', row.key)}?${query}${from}`)
   if (problem?.startsWith('ERR_OPTION') === true) {
-    return state === 'dead' ? <FirstDeadLetters row={row} /> : <p>This queue engine cannot list {state} jobs.</p>
+    return state === 'dead' ? <NewestDeadLetters row={row} /> : <p>This queue engine cannot list {state} jobs.</p>
   }
-  const next = page?.next
+  // a folder would search the delayed jobs of all other names in vain
+  const next =
+    state === 'delayed' && starts.length === 0 && page?.jobs.length === row.delayed && page.jobs.length < pageSize
+      ? undefined
+      : page?.next
   return (
     <>
       {problem !== undefined && (
@@ -85,12 +122,19 @@ function Pages({ row, state }: { readonly row: QueueRow; readonly state: JobStat
           <Text of={problem} />
         </p>
       )}
+      {page && 'among' in page && (
+        <p class="faint">Only outcomes among the newest {count(page.among)} of all names are listed.</p>
+      )}
       {(starts.length > 0 || next !== undefined) && (
         <nav class="pages" aria-label="Pages">
           <button type="button" disabled={starts.length === 0} onClick={() => setStarts(starts.slice(0, -1))}>
             Previous
           </button>
-          <span>page {starts.length + 1}</span>
+          <span>
+            page {starts.length + 1}
+            {state === 'dead' && ', newest first'}
+            {next !== undefined && '; there are more'}
+          </span>
           <button
             type="button"
             disabled={next === undefined}
@@ -100,7 +144,13 @@ function Pages({ row, state }: { readonly row: QueueRow; readonly state: JobStat
           </button>
         </nav>
       )}
-      {page === undefined ? <p class="faint">…</p> : <JobList jobs={page.jobs} state={state} reload={reload} />}
+      {page === undefined ? (
+        <p class="faint">…</p>
+      ) : page.jobs.length === 0 && next !== undefined ? (
+        <p>This part of the queue has only jobs of other names.</p>
+      ) : (
+        <JobList jobs={page.jobs} state={state} reload={reload} />
+      )}
     </>
   )
 }

@@ -3,7 +3,9 @@ import type { QueueRow } from '../../http/live/protocol.js'
 import type { JobSample } from '../data/feed.js'
 import { count, plural, some, sortable, span } from '../data/format.js'
 import { useFeed, useNow } from '../data/hooks.js'
-import { Jobs } from './jobs.js'
+import { JobSearch, OneJob } from './job.js'
+import { queuesLink, totalOf } from '../data/queue-health.js'
+import { firstStateOf, Jobs } from './jobs.js'
 import { List, sorted, type Column, type Sorting } from '../parts/list.js'
 import { Schedules } from './schedules.js'
 import { Panel, Text } from '../parts/text.js'
@@ -12,16 +14,19 @@ import { Panel, Text } from '../parts/text.js'
 const [width, height] = [120, 18]
 /** Samples that fill its width, at least: one minute. */
 const samplesMin = 30
+const noJobs = { waiting: 0, delayed: 0, running: 0, dead: 0, unreadable: 0, isPaused: false, perSecond: null }
 
-/** The view `queues`: the jobs in the queue of this peer, and its dead letters. */
-export function Queues() {
+/** The view `queues`: the jobs in the queue of this peer, and its dead letters. `query` selects a name or a job. */
+export function Queues({ query }: { readonly query: URLSearchParams }) {
   const { mirror, jobSamples } = useFeed('queues', 'history', 'status')
   const [sorting, setSorting] = useState<Sorting>({ id: 'queue', isDown: false })
-  const [chosen, setChosen] = useState<string>()
+  const [chosen, state, token] = ['name', 'state', 'token'].map((field) => query.get(field) ?? undefined)
+  const close = (): void => location.assign(queuesLink())
   const { queue, queues } = mirror
-  const columns = columnsFor(jobSamples)
+  const columns = columnsFor(jobSamples, useNow())
   const rows = sorted(queues.values(), columns, sorting, ({ key }) => key)
-  const row = chosen === undefined ? undefined : queues.get(chosen)
+  // A name without jobs and workers has no row, but may have outcomes.
+  const row = chosen === undefined || queue === null ? undefined : (queues.get(chosen) ?? { ...noJobs, key: chosen })
   const empty =
     queue === null
       ? 'This peer has no queue.'
@@ -34,6 +39,7 @@ export function Queues() {
       <Panel title="Queues" note={queue?.more ? `${count(rows.length)} of ${all}` : all}>
         <QueueAlert />
         <OtherQueues rows={rows} />
+        {queue !== null && <JobSearch />}
         <div class="split">
           <List
             label="Jobs in the queue, by name"
@@ -41,13 +47,20 @@ export function Queues() {
             rows={rows}
             keyOf={({ key }) => key}
             chosen={chosen}
-            onChoose={({ key }) => setChosen(key)}
+            onChoose={(each) => location.assign(queuesLink({ name: each.key, state: firstStateOf(each) }))}
             {...{ empty, columns, sorting, onSort: setSorting }}
           />
-          {row && <Jobs key={row.key} row={row} close={() => setChosen(undefined)} />}
+          {token === undefined ? (
+            row && <Jobs key={row.key} row={row} wanted={state} close={close} />
+          ) : (
+            <OneJob key={token} token={token} close={close} />
+          )}
         </div>
         <Schedules />
-        <p class="hint faint">Updated once a second. A dash means that the queue engine does not report the figure.</p>
+        <p class="hint faint">
+          Updated once a second. A dash means that the queue engine does not report the figure, and a plus that there
+          may be more.
+        </p>
       </Panel>
     </main>
   )
@@ -79,7 +92,7 @@ function OtherQueues({ rows }: { readonly rows: readonly QueueRow[] }) {
   )
 }
 
-function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>): Column<QueueRow>[] {
+function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>, now: number): Column<QueueRow>[] {
   const figure = (
     id: 'waiting' | 'delayed' | 'running' | 'dead' | 'unreadable',
     title: string,
@@ -91,7 +104,7 @@ function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>): Column<
     cell: (row) => {
       const value = row[id]
       if (value === null) return <span class="faint">–</span>
-      return <span class={value > 0 ? level : ''}>{count(value)}</span>
+      return <span class={value > 0 ? level : ''}>{id === 'unreadable' ? count(value) : totalOf([row], id)}</span>
     },
   })
   return [
@@ -111,6 +124,19 @@ function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>): Column<
     figure('running', 'Running'),
     figure('dead', 'Dead', 'bad'),
     figure('unreadable', 'Unreadable', 'bad'),
+    {
+      id: 'workers',
+      title: 'Workers',
+      by: ({ workers = 0 }) => workers,
+      cell: ({ workers = 0, isUnserved }) => (isUnserved ? <b class="bad">none</b> : count(workers)),
+    },
+    {
+      id: 'oldest',
+      title: 'Oldest due',
+      by: ({ oldestDueAt }) => now - (oldestDueAt ?? now),
+      cell: ({ oldestDueAt, waiting }) =>
+        oldestDueAt ? span(now - oldestDueAt) : waiting > 0 && <span class="faint">–</span>,
+    },
     {
       id: 'trail',
       title: 'Waiting, recent',

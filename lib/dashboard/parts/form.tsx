@@ -80,7 +80,7 @@ export function Field({
 }
 
 /** Returns a function that reads the inputs of a submitted form by name. */
-function fieldsOf({ currentTarget }: SubmitEvent): (name: string) => string {
+export function fieldsOf({ currentTarget }: SubmitEvent): (name: string) => string {
   const data = new FormData(currentTarget as HTMLFormElement)
   return (name) => {
     const value = data.get(name)

@@ -1,12 +1,14 @@
-import type { JobRow } from '../../http/live/protocol.js'
+import { useState } from 'preact/hooks'
+import type { JobRow, JobStatusRow } from '../../http/live/protocol.js'
 import { Form, useActions } from './form.js'
 import { plural, span, visibleLines } from '../data/format.js'
 import { useNow } from '../data/hooks.js'
+import { countedStates, queuesLink } from '../data/queue-health.js'
 import { pathOf } from '../data/request.js'
 import { Text } from './text.js'
 
 /** The lists that a job can be in. */
-export const jobStates = ['waiting', 'delayed', 'running', 'dead'] as const
+export const jobStates = [...countedStates, 'finished'] as const
 
 export type JobState = (typeof jobStates)[number]
 
@@ -19,38 +21,55 @@ export function JobList({
   state,
   reload,
 }: {
-  readonly jobs: readonly JobRow[]
+  readonly jobs: readonly (JobRow | JobStatusRow)[]
   readonly state: JobState
   readonly reload: () => void
 }) {
-  const act = useActions(reload)
   if (jobs.length === 0) return <p>{state === 'dead' ? 'No dead letters.' : `No ${state} jobs.`}</p>
   return (
     <ul class="letters" aria-label={state === 'dead' ? 'Dead letters' : `${state} jobs`}>
-      {jobs.map((job) => (
-        <li key={job.token}>
-          <Job job={job} state={state} />
-          {state === 'dead' && (
-            <Form label="Retry" about={job.token} act={act('POST', pathOf('retries', job.token))}>
-              {null}
-            </Form>
-          )}
-          <Form
-            label={state === 'dead' ? 'Discard' : 'Cancel'}
-            about={job.token}
-            act={act('DELETE', pathOf('jobs', job.token))}
-          >
-            {null}
-          </Form>
-        </li>
+      {jobs.map((job, at) => (
+        // a finished job has its own state
+        <JobItem key={job.token} job={{ state, ...job } as JobStatusRow} isOpen={at === 0} reload={reload} />
       ))}
     </ul>
   )
 }
 
-function Job({ job, state }: { readonly job: JobRow; readonly state: JobState }) {
+interface JobProps {
+  readonly job: JobStatusRow
+  /** Whether its stack is unfolded at first. */
+  readonly isOpen: boolean
+}
+
+/** A job with the buttons that its state allows. */
+export function JobItem({ job, isOpen, reload }: JobProps & { readonly reload: () => void }) {
+  const act = useActions(reload)
+  const { token, state } = job
+  return (
+    <li>
+      <Job job={job} isOpen={isOpen} />
+      {state === 'dead' && (
+        <Form label="Retry" about={token} act={act('POST', pathOf('retries', token))}>
+          {null}
+        </Form>
+      )}
+      {state !== 'done' && state !== 'failed' && (
+        <Form label={state === 'dead' ? 'Discard' : 'Cancel'} about={token} act={act('DELETE', pathOf('jobs', token))}>
+          {null}
+        </Form>
+      )}
+    </li>
+  )
+}
+
+function Job({ job, isOpen }: JobProps) {
   const now = useNow()
-  const { token, from, enqueuedAt, key, input, isLarge, progress, dueAt, error } = job
+  // a newer job must not fold the stack that the user reads
+  const [wasOpen] = useState(isOpen)
+  const { token, state, from, enqueuedAt, finishedAt, key, isLarge, progress, dueAt, error } = job
+  const what = state === 'done' ? 'result' : 'input'
+  const value = job[what]
   const worker = job.worker ?? error?.peer
   return (
     <>
@@ -59,27 +78,42 @@ function Job({ job, state }: { readonly job: JobRow; readonly state: JobState })
           <b>{error.code}</b> <Text of={error.message.slice(0, lengthMax)} className="bad" />
         </p>
       )}
-      <p>
-        {input === undefined ? (
-          <i>{isLarge ? 'input too large to show' : 'input not known'}</i>
-        ) : (
-          <Text of={input} className="mono" />
-        )}
-      </p>
+      {state !== 'failed' && (
+        <p>
+          {state === 'done' && <b class="good">done </b>}
+          {value === undefined ? (
+            <i>
+              {what} {isLarge ? 'too large to show' : 'not known'}
+            </i>
+          ) : (
+            <Text of={value} className="mono" />
+          )}
+        </p>
+      )}
       {progress !== undefined && (
         <p>
           progress <Text of={JSON.stringify(progress).slice(0, lengthMax)} className="mono" />
         </p>
       )}
       <p class="faint">
-        <span class="mono">{token}</span> from <Text of={from} />, {span(now - enqueuedAt)} ago
+        <a class="mono" href={queuesLink({ token })}>
+          {token}
+        </a>
+        {from !== undefined && (
+          <>
+            {' '}
+            from <Text of={from} />
+          </>
+        )}
+        {enqueuedAt ? `, ${span(now - enqueuedAt)} ago` : ''}
+        {finishedAt !== undefined && `, finished ${span(now - finishedAt)} ago`}
         {key !== undefined && (
           <>
             , key <Text of={key} />
           </>
         )}
         {dueAt !== undefined && `, due in ${span(Math.max(0, dueAt - now))}`}
-        {attemptsOf(job, state)}
+        {attemptsOf(job)}
         {worker !== undefined && (
           <>
             {' '}
@@ -88,18 +122,26 @@ function Job({ job, state }: { readonly job: JobRow; readonly state: JobState })
         )}
       </p>
       {error?.stack !== undefined && (
-        <details>
+        <details open={wasOpen}>
           <summary>Stack</summary>
           <pre>{visibleLines(error.stack)}</pre>
         </details>
+      )}
+      {isOpen && error?.code === 'ERR_HANDLER' && error.stack === undefined && (
+        <p class="faint">
+          The stack goes to the worker's <code>logger</code>. To see it here, give the worker's Dispatcher the option{' '}
+          <code>stacks: true</code>.
+        </p>
       )}
     </>
   )
 }
 
-function attemptsOf({ attempts = 0, attemptsMax }: JobRow, state: JobState): string {
+function attemptsOf({ attempts = 0, attemptsMax, state }: JobStatusRow): string {
   if (attempts === 0) return ''
   const of = attemptsMax === undefined ? '' : ` of ${attemptsMax}`
   if (state === 'running') return `, attempt ${attempts}${of}`
-  return state === 'dead' ? `, ${plural(attempts, 'attempt')}` : `, ${plural(attempts, 'attempt')}${of} used`
+  return state !== 'waiting' && state !== 'delayed'
+    ? `, ${plural(attempts, 'attempt')}`
+    : `, ${plural(attempts, 'attempt')}${of} used`
 }

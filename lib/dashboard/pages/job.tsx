@@ -1,0 +1,99 @@
+import type { JobStatusRow } from '../../http/live/protocol.js'
+import { usePolled } from '../data/hooks.js'
+import { queuesLink } from '../data/queue-health.js'
+import { pathOf } from '../data/request.js'
+import { fieldsOf, useWriteAccess } from '../parts/form.js'
+import { JobItem } from '../parts/job-item.js'
+import { Text } from '../parts/text.js'
+
+/** Longest input or result of a single job, in characters. */
+const lengthMax = 20_000
+
+/** Opens the job with a token. */
+export function JobSearch() {
+  const submit = (event: SubmitEvent): void => {
+    event.preventDefault()
+    const token = fieldsOf(event)('job').trim()
+    location.assign(queuesLink(token === '' ? {} : { token }))
+  }
+  return (
+    <form class="bar" role="search" onSubmit={submit}>
+      <input
+        name="job"
+        class="search"
+        placeholder="token of a job"
+        aria-label="Find a job"
+        autocomplete="off"
+        autocapitalize="off"
+        spellcheck={false}
+      />
+      <button type="submit">Find</button>
+    </form>
+  )
+}
+
+/** What became of one job. */
+export function OneJob({ token, close }: { readonly token: string; readonly close: () => void }) {
+  const { mayWrite, why } = useWriteAccess()
+  return (
+    <aside class="value jobs" aria-label="One job">
+      <header>
+        <h2>
+          <Text of={token} className="mono" />
+        </h2>
+        <button type="button" onClick={close} aria-label="Close">
+          ✕
+        </button>
+      </header>
+      {mayWrite ? <Status token={token} /> : <p class="faint">Jobs contain private data. {why}</p>}
+    </aside>
+  )
+}
+
+/** Only a job on its way is polled: RabbitMQ reads all dead letters to find any other. */
+function isAtRest({ state }: JobStatusRow): boolean {
+  return state !== 'waiting' && state !== 'delayed' && state !== 'running'
+}
+
+function Status({ token }: { readonly token: string }) {
+  const [job, reload, problem] = usePolled(`${pathOf('jobs', token, 'status')}?preview=${lengthMax}`, isAtRest)
+  if (problem !== undefined)
+    return (
+      <p class="bad" role="alert">
+        <Text of={problem} />
+      </p>
+    )
+  if (job === undefined) return <p class="faint">…</p>
+  const { name, state } = job
+  return (
+    <>
+      <p>
+        State: <b>{state}</b>
+        {name !== undefined && (
+          <>
+            , in{' '}
+            <a href={queuesLink({ name })}>
+              <Text of={name} />
+            </a>
+          </>
+        )}
+        {isAtRest(job) && (
+          <>
+            {' '}
+            ·{' '}
+            <button type="button" class="link" onClick={reload}>
+              refresh
+            </button>
+          </>
+        )}
+      </p>
+      {state === 'unknown' ? (
+        <p>This job waits or does not exist. RabbitMQ cannot look up a job that waits.</p>
+      ) : (
+        <ul class="letters">
+          <JobItem key={state} job={job} isOpen reload={reload} />
+        </ul>
+      )}
+    </>
+  )
+}
