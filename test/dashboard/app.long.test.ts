@@ -496,7 +496,7 @@ t.test(
     await click('button', 'Discard older…')
     await shows(page, '.bulk', 'There are no dead letters enqueued before 2001-01-01 00:00:00.')
     await click('button', 'Discard all…')
-    await shows(page, '.question', 'Discard 121 dead letters?')
+    await shows(page, '.question', 'Discard 121 dead letters of any age?')
     await inspect('discard')
     await click('button', 'Keep them')
     await click('button', 'Discard all…')
@@ -741,7 +741,6 @@ t.test('markup in names and values from other peers appears as text in every vie
     if (view === '5') {
       await page.locator('.queues .row:not(.head)').first().click()
       t.match(await page.locator('.value > header h2').textContent(), literal)
-      await page.getByText('Stack').click()
       await shows(page, '.letters pre', literal.slice(0, 18))
       await shows(page, '[aria-label^="Dead letters"] li', literal.slice(0, 18))
     }

@@ -78,7 +78,7 @@ export function DiscardAll({ name, done }: { readonly name: string; readonly don
       return setStep({ text: `Discarded ${letters}.` })
     }
     if (found.count === 0 && !found.isCut) return setStep({ text: `There are no dead letters${when}.` })
-    setStep({ text: `Discard ${letters}? This cannot be undone.`, asks: selection })
+    setStep({ text: `Discard ${letters}${when === '' ? ' of any age' : ''}? This cannot be undone.`, asks: selection })
   }
   const submit = (event: SubmitEvent): void => {
     event.preventDefault()
