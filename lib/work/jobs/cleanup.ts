@@ -1,5 +1,5 @@
 /** Discards the dead letters of a name. */
-import type { DeadLetter, Engine } from '../../queue/engine.js'
+import type { DeadLetter, Engine, EngineLists } from '../../queue/engine.js'
 import { discardSettings, nameBytes } from '../options.js'
 import type { Discarded, DiscardOptions } from '../types.js'
 import type { Cancellations } from './cancellations.js'
@@ -33,8 +33,10 @@ export class Cleanup {
     const isMeant = ({ bytes }: StoredLetter): boolean =>
       before === undefined || (decodeJob(bytes)?.enqueuedAt ?? Infinity) < before
     let [count, read] = [0, 0]
+    const { lists } = this.#engine
     // Discarding begins with the newest, so that jobs which keep failing cannot prolong it.
-    for await (const letters of this.#batches(name, !isDryRun)) {
+    const batches = lists === undefined ? this.#batchesOfBroker(name) : this.#pages(lists, name, !isDryRun)
+    for await (const letters of batches) {
       if (isDryRun && read >= countedMax) return { count, isCut: true }
       read += letters.length
       const tokens = letters.filter(isMeant).map(({ token }) => token)
@@ -43,9 +45,7 @@ export class Cleanup {
     return { count, isCut: false }
   }
 
-  async *#batches(name: string, isNewestFirst: boolean): AsyncGenerator<readonly StoredLetter[]> {
-    const { lists } = this.#engine
-    if (lists === undefined) return yield* this.#batchesOfBroker(name)
+  async *#pages(lists: EngineLists, name: string, isNewestFirst: boolean): AsyncGenerator<readonly StoredLetter[]> {
     for (let from: string | undefined; ;) {
       const { jobs, next } = await lists.page(name, 'dead', batchSize, from, { isNewestFirst })
       yield jobs

@@ -165,7 +165,7 @@ export class Settlement {
 
   /** Decodes the input anew, as the handler may have changed its copy. A failure must not hold up the settlement. */
   async #inputOf(job: JobRecord | undefined): Promise<unknown> {
-    return job && this.#store.value(job.input).catch((error: unknown) => void log('%O', error))
+    return job && this.#store.value(job.input).catch((error: unknown) => log('%O', error))
   }
 
   /** Returns whether the event has a listener. */
