@@ -2,7 +2,7 @@
 import type { Functions } from './database.js'
 
 /** With misleading statistics the planner would scan or sort the whole table. These settings force the indexes. */
-const settings = ['enable_seqscan', 'enable_bitmapscan', 'enable_sort', 'jit']
+const settings = ['enable_seqscan', 'enable_bitmapscan', 'enable_sort', 'enable_incremental_sort', 'jit']
   .map((name) => `set local ${name} = off;`)
   .join(' ')
 

@@ -33,11 +33,14 @@ t.test('PostgreSQL answers an operator', { skip: noPostgres ?? false, timeout: 6
     schema.sql(`insert into @.jobs (token, id, due, rank, state, service, bytes, outcome)
       select 't' || n, n, 4e12 + n / 8, 10, ${state}, (${name})::bytea, 'x', 'x' from generate_series(1, ${count}) n`)
 
-  await t.test('from a bounded number of rows, with and without statistics', { timeout: 600_000 }, async (t) => {
+  await t.test('from a bounded number of rows, with stale and fresh statistics', { timeout: 600_000 }, async (t) => {
     const schema = new TestSchema(server.url)
     const tapped = await schema.open(t)
     const { engine } = tapped
     const count = Number(process.env['JOBS'] ?? 80_000)
+    await fill(schema, 3, "'done'", "'gone'")
+    await schema.sql('vacuum analyze @.jobs')
+    await schema.sql('delete from @.jobs')
     await fill(
       schema,
       count,
