@@ -30,7 +30,7 @@ export function Jobs({
 }) {
   const { mayWrite, why } = useWriteAccess()
   const act = useActions()
-  const { key: name, isPaused, perSecond, workers = 0, workerNames = '' } = row
+  const { key: name, isPaused, perSecond, workerCount: workers = 0, workerNames = '' } = row
   const [first] = useState(() => firstStateOf(row))
   const [cleanups, setCleanups] = useState(0)
   const state = jobStates.find((each) => each === wanted) ?? first
@@ -104,7 +104,8 @@ export function Jobs({
 function Pages({ row, state }: { readonly row: QueueRow; readonly state: JobState }) {
   // where each page after the first begins, up to the shown one
   const [starts, setStarts] = useState<readonly string[]>([])
-  const query = `state=${state}&limit=${pageSize}&preview=${lengthMax}&${state === 'dead' ? 'order=newest' : 'bounded=true'}`
+  const manner = state === 'dead' ? 'order=newest' : 'bounded=true'
+  const query = `state=${state}&limit=${pageSize}&preview=${lengthMax}&${manner}`
   const from = starts.length === 0 ? '' : `&from=${starts.at(-1)}`
   const [page, reload, problem] = usePolled<JobPage | FinishedRows>(`${pathOf('queues', row.key)}?${query}${from}`)
   if (problem?.startsWith('ERR_OPTION') === true) {

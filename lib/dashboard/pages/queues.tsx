@@ -127,8 +127,8 @@ function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>, now: num
     {
       id: 'workers',
       title: 'Workers',
-      by: ({ workers = 0 }) => workers,
-      cell: ({ workers = 0, isUnserved }) => (isUnserved ? <b class="bad">none</b> : count(workers)),
+      by: ({ workerCount: workers = 0 }) => workers,
+      cell: ({ workerCount: workers = 0, isUnserved }) => (isUnserved ? <b class="bad">none</b> : count(workers)),
     },
     {
       id: 'oldest',

@@ -129,7 +129,7 @@ function Job({ job, isOpen }: JobProps) {
       )}
       {isOpen && error?.code === 'ERR_HANDLER' && error.stack === undefined && (
         <p class="faint">
-          The stack goes to the worker's <code>logger</code>. To see it here, give the worker's Dispatcher the option{' '}
+          The stack goes to the worker's <code>logger</code>. To see it here, give its Dispatcher the option{' '}
           <code>stacks: true</code>.
         </p>
       )}

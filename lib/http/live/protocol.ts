@@ -344,7 +344,7 @@ export interface QueueRow {
   /** The peers that serve the name from another queue, with commas between them; usually empty. */
   readonly otherQueues?: string
   /** The number of live peers that take these jobs. Releases up to 1.3.0 lack this field and the following ones. */
-  readonly workers?: number
+  readonly workerCount?: number
   /** The first ten of them, with commas between them. */
   readonly workerNames?: string
   /** Whether jobs wait without a worker. */

@@ -71,7 +71,7 @@ function rowOf(info: QueueOverview): QueueRow {
     isPaused,
     perSecond,
     otherQueues,
-    workers: workers.length,
+    workerCount: workers.length,
     workerNames: workers.slice(0, peersMax).join(', '),
     isUnserved,
     oldestDueAt,

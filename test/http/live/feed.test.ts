@@ -144,7 +144,7 @@ t.test('the feed shows the queue, queries its engine once for all clients, and n
     isPaused: false,
     perSecond: null,
     otherQueues: '',
-    workers: 0,
+    workerCount: 0,
     workerNames: '',
     isUnserved: true,
     oldestDueAt: Math.floor((await work.jobs('invoice')).jobs[0]!.enqueuedAt),

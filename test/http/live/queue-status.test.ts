@@ -38,7 +38,7 @@ const row = {
   isPaused: false,
   perSecond: null,
   otherQueues: '',
-  workers: 2,
+  workerCount: 2,
   workerNames: 'w:1, w:2',
   isUnserved: false,
   oldestDueAt: null,
