@@ -6,6 +6,7 @@
 export { Dispatcher } from './dispatcher.js'
 export type { LockHold, LockOptions } from '../queue/locks.js'
 export type { ScheduleTimes } from '../common/time/timetable.js'
+export type { PointInTime } from '../common/time/times.js'
 export type { QueueFaults } from '../queue/memory/faults.js'
 export type { DatabaseClient } from '../queue/engine.js'
 export type { DatabasePool } from '../queue/postgres/address.js'

@@ -2,6 +2,7 @@ import type { DatabaseClient } from '../queue/engine.js'
 import type { Queue } from '../queue/queue.js'
 import type { Policy } from './routing/selection.js'
 import type { StandardSchema } from '../common/standard-schema.js'
+import type { PointInTime } from '../common/time/times.js'
 import type { ErrorCode } from '../common/errors.js'
 import type { Unchecked } from '../peer/schema.js'
 
@@ -474,7 +475,7 @@ export interface DiscardOptions {
    * Only jobs that were enqueued before this time: a Date, unix time in milliseconds, or ISO 8601, such as
    * `2026-03-01` (UTC) or `2026-03-01T08:00+01:00`. Any other value is refused, even `undefined`.
    */
-  before?: Date | number | string
+  before?: PointInTime
   /** Whether to count only, among the oldest 10,000 dead letters; default false. */
   dryRun?: boolean | undefined
 }

@@ -25,6 +25,9 @@ export function tolerateMoment(name: string, value: unknown, wall: number, code:
   return value
 }
 
+/** A point in time: a Date, unix time in milliseconds, or a text in ISO 8601. */
+export type PointInTime = Date | number | string
+
 /**
  * Reads a Date, unix milliseconds, or ISO 8601. A time of day needs its zone.
  *
