@@ -273,9 +273,13 @@ t.test('a program hears of failed attempts and dead letters, and the report name
   peer.on('job:failed', (job) => events.push(['failed', job])).on('job:dead', (job) => events.push(['dead', job]))
   t.strictSame(await warningsOf(() => sim.run(10_000)), [])
   t.strictSame(events, [
-    ['failed', { name: 'mail', token, attempt: 1, error }],
-    ['failed', { name: 'mail', token, attempt: 2, error }],
-    ['dead', { name: 'mail', token, attempt: 2, error }],
+    ['failed', { name: 'mail', token, input: 1, attempt: 1, error }],
+    ['failed', { name: 'mail', token, input: 1, attempt: 2, error }],
+    ['dead', { name: 'mail', token, input: 1, attempt: 2, error }],
   ])
-  t.match(lines, { length: 1, 0: `the job ${token} of "mail" is a dead letter: no such address;` })
+  t.match(lines, {
+    length: 2,
+    0: 'stack of a failed job of "mail"',
+    1: `the job ${token} of "mail" is a dead letter: no such address;`,
+  })
 })

@@ -217,9 +217,10 @@ t.test('the handler of a push that throws is reported once, and so are calls bey
   t.match(
     [log.warnings.length, log.warnings],
     [
-      2,
+      3,
       [
         /the limit maxPending is reached/,
+        /stack of a failed push of "mail": Error: no such address at /,
         /the handler of "mail" threw for a push from .*: no such address; a push is not/,
       ],
     ],
