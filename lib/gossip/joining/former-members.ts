@@ -13,7 +13,7 @@ const callers = 6
 /** The forgotten members take turns, with one dial after each pause. */
 const dialPauseMs = 15_000
 
-type Parts = JoinParts & { readonly seeds: Seeds; readonly start: Pick<Start, 'isSeed'> }
+type Parts = JoinParts & { readonly seeds: Seeds; readonly start: Pick<Start, 'hasSeeds' | 'isSeed'> }
 
 /**
  * Keeps trying the addresses of former members. A peer that restarts at such an address would otherwise found an empty
@@ -67,7 +67,8 @@ export class FormerMembers {
 
   #stopped(): string[] {
     const { mesh, seeds, start } = this.#parts
-    const members = seeds.areDown && !start.isSeed() ? [...mesh.stopped] : mesh.dead()
+    const areSeedsDown = start.hasSeeds() && !seeds.isAnyJoined && !start.isSeed()
+    const members = areSeedsDown ? [...mesh.stopped] : mesh.dead()
     return members.slice(-formerMax).map(({ name }) => name)
   }
 }

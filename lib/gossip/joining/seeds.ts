@@ -164,9 +164,9 @@ export class Seeds {
     return [peer, mesh.named(name), mesh.named(seed)].some((member) => member?.isLive === true)
   }
 
-  /** Whether there are seeds, and none of them is alive. */
-  get areDown(): boolean {
-    return this.#addresses.size > 0 && ![...this.#addresses.keys()].some((name) => this.isJoined(name))
+  /** Whether the peer behind any address is alive. */
+  get isAnyJoined(): boolean {
+    return [...this.#addresses.keys()].some((name) => this.isJoined(name))
   }
 
   /** A peer has answered at an address. */

@@ -29,21 +29,25 @@ t.test('a member that vanished is called although a seed is alive', async (t) =>
   t.strictSame([again.live().length, again.gossip.isFounder], [2, false])
 })
 
-for (const isSeed of [true, false]) {
-  t.test(`a peer whose other seeds are down calls a member that left, unless it is a seed (${isSeed})`, async (t) => {
-    const service = new Service(0, 1)
-    const nameOf = (at: number): string => service.peers[at]!.machine.name
-    let known = [1]
-    service.add(() => [...known, 2, ...(isSeed ? [0] : [])].map(nameOf), 1)
-    service.peers.push(new FullPeer(service.world, [], {}), new FullPeer(service.world, [], {}))
-    service.start(0, 1)
-    await service.run(6_000)
-    known = []
-    await service.run(6_000)
-    void service.peers[1]!.peer.stop()
-    await service.run(3_000)
-    service.peers[1]!.renew().start()
-    await service.run(6_000)
-    t.equal(service.sizes[0], isSeed ? 1 : 2)
-  })
+for (const listed of [[0, 2], [2], []]) {
+  const isSeed = listed.includes(0)
+  t.test(
+    `a peer whose other seeds are down calls a member that left, unless it is a seed (seeds: ${listed.join()})`,
+    async (t) => {
+      const service = new Service(0, 1)
+      const nameOf = (at: number): string => service.peers[at]!.machine.name
+      let known = [1]
+      service.add(() => [...known, ...listed].map(nameOf), 1)
+      service.peers.push(new FullPeer(service.world, [], {}), new FullPeer(service.world, [], {}))
+      service.start(0, 1)
+      await service.run(6_000)
+      known = []
+      await service.run(6_000)
+      void service.peers[1]!.peer.stop()
+      await service.run(3_000)
+      service.peers[1]!.renew().start()
+      await service.run(6_000)
+      t.equal(service.sizes[0], isSeed ? 1 : 2)
+    },
+  )
 }
