@@ -99,21 +99,22 @@ for (const [hangsAt, burstAt, count, later] of [
   })
 }
 
-for (const [expired, answered] of [
-  [7, 10],
-  [8, 0],
+for (const [expired, gapMs, answered] of [
+  [7, 200, 10],
+  [8, 200, 0],
+  [30, 10, 10],
 ] as const) {
   t.test(
-    `after ${expired} late calls in a row, ${answered} of 10 calls with half of their time used begin`,
+    `after ${expired} stale calls have expired ${gapMs} ms apart, ${answered} of 10 stale calls begin`,
     async (t) => {
       const { crew, call } = await worker(1, true, (ms) => ms)
       call(500)
-      for (let i = 0; i < expired; i++) call(90_000, 700 + 10 * i)
-      const old = Array.from({ length: 10 }, () => call(1))
-      const fresh = call(1, 2_000)
-      const behind = call(1)
-      await crew.sim.run(2_000)
-      t.equal(successes(old), answered)
+      for (let i = 0; i < expired; i++) call(90_000, 700 + gapMs * i)
+      const stale = Array.from({ length: 10 }, () => call(1, 2_500))
+      const fresh = call(1, 9_000)
+      const behind = call(1, 2_500)
+      await crew.sim.run(3_000)
+      t.equal(successes(stale), answered)
       t.equal(successes([fresh, behind]), 2, 'one call that ends in time ends the shedding')
     },
   )
@@ -126,10 +127,10 @@ t.test('calls that end just before their deadline are late only if they were rea
     const starts = new StartQueue({ clock: clock as never, isReal: true }, () => (now += turnMs))
     starts.add({ gate: undefined })
     watch()
-    const call = { arrivedAt: 0, unreadMs: starts.unreadMs, beganAt: 900, dueAt: 1_000 }
+    const callAt = (at: number) => ({ arrivedAt: at, unreadMs: starts.unreadMs, beganAt: at + 900, dueAt: at + 1_000 })
     let shedder: Shedder | undefined
-    for (let i = 0; i < 8; i++) shedder = Shedder.after(shedder, call, 'returned', 920)
-    return shedder?.sheds(call, 920) === true
+    for (let at = 0; at < 800; at += 100) shedder = Shedder.after(shedder, callAt(at), 'returned', at + 920)
+    return shedder?.sheds(callAt(800), 1_700) === true
   }
   t.strictSame([shedsAfter(50), shedsAfter(150)], [false, true])
 })
@@ -165,14 +166,14 @@ t.test('shedding skips no push and no stream, and keeps the order of a key', asy
   const begun: number[] = []
   const { crew, call } = await worker(1, true, (ms) => (ms < 100 && begun.push(ms), ms))
   call(500)
-  for (let i = 0; i < 8; i++) call(90_000, 700 + 10 * i)
-  const [work, options] = [crew.work(0), { select: { key: 'a' }, timeout: 1_000 }]
+  for (let i = 0; i < 8; i++) call(90_000, 700 + 200 * i)
+  const [work, options] = [crew.work(0), { select: { key: 'a' }, timeout: 2_500 }]
   const shed = [crew.watch(work.request('work', 1, options))]
   crew.watch(work.stream('work', 2, options)[Symbol.asyncIterator]().next())
   shed.push(crew.watch(work.request('work', 3, options)))
   for (const input of [4, 5]) crew.watch(work.push('work', input, options))
   crew.watch(work.request('work', 6, options))
-  await crew.sim.run(2_000)
+  await crew.sim.run(3_000)
   t.strictSame(begun, [2, 4, 5, 6])
   for (const { error } of shed) t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false })
 })
