@@ -22,12 +22,6 @@ const commitBytesMax = 4 << 20
 /** What a call that waits for a write takes in memory, besides its result. */
 const callBytes = 1_024
 
-/**
- * After this time, further calls wait for a write, as the queue may be away. If the write fails, they can still run on
- * the next instance. A call that has run fails with the write.
- */
-const slowWriteMs = 250
-
 const strayRemedy =
   'wrap a callback that the method awaits in AsyncResource.bind(); in a timer, call the entity with { detached: true }'
 
@@ -63,7 +57,6 @@ export class State {
   #bytes: Uint8Array
   #stored: Loaded
   #writing: Commit | undefined
-  #writingSince = 0
   #next: Commit | undefined
   #failure: Reply | undefined
   /** Reads since the last change. */
@@ -105,11 +98,9 @@ export class State {
     return (this.#next ?? this.#writing)?.done.promise
   }
 
-  /** While a write is slow, or too much waits for it: resolves when there may be room for another turn. */
+  /** While too much waits for a write: resolves when there may be room for another turn. */
   get room(): Promise<unknown> | undefined {
-    if (this.#writing === undefined) return undefined
-    const isSlow = this.home.host.clock.now() - this.#writingSince > slowWriteMs
-    return isSlow || (this.#next ?? this.#writing).bytes >= commitBytesMax ? this.#writing.done.promise : undefined
+    return ((this.#next ?? this.#writing)?.bytes ?? 0) < commitBytesMax ? undefined : this.#writing?.done.promise
   }
 
   isValid(): boolean {
@@ -221,7 +212,6 @@ export class State {
     const saved = ownership.save(this.key, this.#stored, state)
     if (typeof saved === 'number') return this.#saved({ revision: saved, state })
     this.#writing = commit ?? newCommit()
-    this.#writingSince = this.home.host.clock.now()
     saved.then(
       (revision) => {
         if (revision !== undefined && ownership.isValid()) this.#saved({ revision, state })

@@ -146,23 +146,6 @@ t.test('waiting changes share their writes, and keep their order', async (t) => 
   t.match(await cluster.until(cluster.at(0).read('tea')), { state: { n: 1_000 } })
 })
 
-t.test('calls do not begin behind a slow write, so they survive its failure', async (t) => {
-  const cluster = await Cluster.of(counter, { peers: 1 })
-  const tea = cluster.at(0).get('tea')
-  await cluster.until(tea.add())
-  const values = cluster.valuesOf(0)
-  const replace = values.replace.bind(values)
-  values.replace = (group, ...rest) => {
-    if (!group.endsWith('/states')) return replace(group, ...rest)
-    values.replace = replace
-    return new Promise(() => undefined)
-  }
-  const add = () => tea.add().catch(({ code }: { code: string }) => code)
-  const first = add()
-  await cluster.sim.run(500)
-  t.strictSame(await cluster.until(Promise.all([first, add(), add()])), ['ERR_QUEUE', 2, 3])
-})
-
 t.test('results, errors and events wait for the write of the state that they saw, and fail with it', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const tea = cluster.at(0).get('tea')
