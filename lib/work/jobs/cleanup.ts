@@ -1,5 +1,6 @@
 /** Discards the dead letters of a name. */
 import type { DeadLetter, Engine, EngineLists } from '../../queue/engine.js'
+import { failAfterWrite } from '../../queue/failures.js'
 import { discardSettings, nameBytes } from '../options.js'
 import type { Discarded, DiscardOptions } from '../types.js'
 import type { Cancellations } from './cancellations.js'
@@ -36,11 +37,16 @@ export class Cleanup {
     const { lists } = this.#engine
     // Discarding begins with the newest, so that jobs which keep failing cannot prolong it.
     const batches = lists === undefined ? this.#batchesOfBroker(name) : this.#pages(lists, name, !isDryRun)
-    for await (const letters of batches) {
-      if (isDryRun && read >= countedMax) return { count, isCut: true }
-      read += letters.length
-      const tokens = letters.filter(isMeant).map(({ token }) => token)
-      count += isDryRun ? tokens.length : await this.#cancellations.discardMany(tokens)
+    try {
+      for await (const letters of batches) {
+        if (isDryRun && read >= countedMax) return { count, isCut: true }
+        read += letters.length
+        const tokens = letters.filter(isMeant).map(({ token }) => token)
+        count += isDryRun ? tokens.length : await this.#cancellations.discardMany(tokens)
+      }
+    } catch (error) {
+      if (read > 0 && !isDryRun) failAfterWrite(error)
+      throw error
     }
     return { count, isCut: false }
   }

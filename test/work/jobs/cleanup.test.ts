@@ -1,4 +1,6 @@
 import t, { type Test } from 'tap'
+import { TelepathineError } from '../../../lib/common/errors.js'
+import { unsent } from '../../../lib/queue/failures.js'
 import { type DiscardOptions, openQueue } from '../../../lib/work/index.js'
 import { long } from '../../fixtures/long.js'
 import { until } from '../../fixtures/until.js'
@@ -30,6 +32,19 @@ t.test('dead letters of several batches are discarded', async (t) => {
   const { work } = await withDead(t, 501)
   t.strictSame(await work.discardAll('mail'), { count: 501, isCut: false })
   t.strictSame(await work.queues(), [])
+})
+
+t.test('a failure after the first batch does not claim that nothing was discarded', async (t) => {
+  const { queue, work } = await withDead(t, 501)
+  const lists = queue.engine.lists!
+  const page: typeof lists.page = (name, state, limit, from, manner) =>
+    from === undefined
+      ? lists.page(name, state, limit, from, manner)
+      : Promise.reject(unsent(new TelepathineError('ERR_QUEUE', 'away')))
+  Object.defineProperty(queue.engine, 'lists', { value: { ...lists, page } })
+  await t.rejects(work.discardAll('mail', { dryRun: true }), { code: 'ERR_QUEUE', maybeExecuted: false })
+  const error = await work.discardAll('mail').catch((thrown) => thrown)
+  t.strictSame([error.code, error.maybeExecuted], ['ERR_QUEUE', undefined])
 })
 
 long('a dry run says that it is cut, and an engine without pages discards beyond its first list', async (t) => {
