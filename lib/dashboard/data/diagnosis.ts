@@ -71,7 +71,7 @@ export function diagnose(
   ]
   if (dead.length > 0 || (refusals.length > 0 && known.length < 2)) return { level: 'bad', lines }
   if (lines.length > 0) return { level: 'warn', lines }
-  if (known.length < 2) return { level: 'warn', lines: ['This peer is alone in its cluster.'] }
+  if (known.length < 2) return { level: 'good', lines: ['This peer is alone in its cluster.'] }
   return { level: 'good', lines: [`${known.length} of ${known.length} peers alive, no suspicions.`] }
 }
 

@@ -14,11 +14,11 @@ function rumour(by: string, about: string, verdict: RumourRow['verdict'] = 'susp
 
 const three = ['a:1', 'b:1', 'c:1'].map((name) => peer(name))
 
-t.test('a cluster without problems is good, a lone peer is a warning, a refusing seed is an error', async (t) => {
+t.test('a cluster without problems is good, also one of a single peer; a refusing seed is an error', async (t) => {
   t.match(diagnose('a:1', three, []), { level: 'good', lines: ['3 of 3 peers alive, no suspicions.'] })
   const { level } = diagnose('a:1', [...three, peer('d:1', 'left')], [rumour('b:1', 'c:1', 'suspect', false)])
   t.equal(level, 'good', 'peers that left and refuted suspicions are no problem')
-  t.match(diagnose('a:1', [peer('a:1')], []), { level: 'warn', lines: [/^This peer is alone/] })
+  t.match(diagnose('a:1', [peer('a:1')], []), { level: 'good', lines: [/^This peer is alone/] })
   t.match(diagnose('a:1', [peer('a:1')], [], [{ key: 'b:1', reason: 'no network key in common' }]), {
     level: 'bad',
     lines: ['Seed b:1 refuses this peer: no network key in common.'],
