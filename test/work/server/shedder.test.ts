@@ -44,7 +44,7 @@ for (const heeds of [true, false]) {
     const { crew, load } = await worker(1, heeds, msOf, () => (isCached = !isDown))
     const during = await load(60, 25)
     isDown = false
-    during.push(...(await load(80, 25)))
+    during.push(...(await load(160, 25)))
     const after = await load(40, 25)
     await crew.sim.run(1_000)
     t.equal(successes(after), after.length)
