@@ -35,7 +35,7 @@ t.test('dead letters of several batches are discarded', async (t) => {
 })
 
 t.test('a failure after the first batch does not claim that nothing was discarded', async (t) => {
-  const { queue, work } = await withDead(t, 501)
+  const { queue, work } = await withDead(t, 501, `file:${await folder(t)}`)
   const lists = queue.engine.lists!
   const page: typeof lists.page = (name, state, limit, from, manner) =>
     from === undefined
