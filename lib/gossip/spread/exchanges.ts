@@ -8,6 +8,7 @@ import { readLogList, writeLogList } from '../joining/log-list.js'
 import type { Seeds } from '../joining/seeds.js'
 import type { Member } from '../membership/member.js'
 import type { Mesh } from '../membership/mesh.js'
+import { closedKey } from '../state/closed-key.js'
 import { canAdvance, needsResync } from '../state/resync.js'
 import type { Replication } from '../tables/replication.js'
 import type { Reader } from '../wire/bytes.js'
@@ -133,6 +134,9 @@ export class Exchanges {
       const asker = { name: header.name, incarnation: header.incarnation, member: undefined, via }
       return this.#sendDelta(asker, { token, kind: 'state', needs: [], wants: [] }, now)
     }
+    // A newcomer whose dial was refused sends a datagram. It can join only over a connection that this peer opens.
+    const isProbe = sender === undefined && via === 'datagram' && !isAnswer
+    if (isProbe && mesh.self.space?.get(closedKey, now) !== undefined) return requests.dial(header.name, now)
     if ((flags & (digestFlags.joins | digestFlags.tables)) === digestFlags.joins) tables.copyToLog(now)
     const { needs, wants } = this.#compare(entries, range, header, sender, now)
     const differs = summary !== mesh.summaryValue(now)
