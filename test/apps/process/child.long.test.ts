@@ -357,6 +357,29 @@ t.test('a returned stream arrives whole or fails, and a generator gives its firs
   t.equal(await ask(['generator', 'a', 'b']), 'a')
 })
 
+t.test('a returned object with pipe and on is a value unless it is readable', async (t) => {
+  const { ask } = await running(
+    t,
+    `const { Readable, Writable } = require('stream')
+    const kinds = {
+      writable: () => Readable.from(['a']).pipe(new Writable({ write: (chunk, _, done) => done() })),
+      other: () => ({ pipe() {}, on() {} }),
+    }
+    module.exports = (kind) => Object.assign(kinds[kind](), { toJSON: () => kind })`,
+  )
+  for (const kind of ['writable', 'other']) t.equal(await ask(kind), kind)
+})
+
+t.test('a listener for SIGTERM can wait for an unreferenced timer', async (t) => {
+  const { runner, printed } = await running(
+    t,
+    `process.on('message', () => {})
+    process.on('SIGTERM', () => void setTimeout(() => (console.log('saved'), process.exit()), 100).unref())`,
+  )
+  await runner.stop()
+  await t.resolves(until(() => printed.includes('saved')))
+})
+
 t.test('a declared function of any form is the handler', async (t) => {
   const program =
     "export default Object.freeze(function main(a, b, c) { return a }); export const telepathine = 'handler'"
