@@ -66,11 +66,11 @@ export class Trash implements Keeper {
     this.#prefix = `${ledgerPrefix}trash-${beginningOf(basename(folder), 60)}-${digest(basename(ledger), 8)}-`
     this.#cancelSweeps = every(systemClock, Math.min(sweepMs, limits.maxAgeMS), () => this.#sweep())
     this.#sweep()
-    if (ledger === '' || !join(realPathOf(dirname(ledger)), sep).startsWith(join(realPathOf(folder), sep))) return
+    if (ledger === '' || !isInside(ledger, folder)) return
     owner.reporter.report({
       code: 'ERR_OPTION',
       subject: `trash inside ${folder}`,
-      cause: `the trash lies inside the shared folder ${folder}, where a web server could publish deleted files`,
+      cause: `the trash lies ${exposedIn(folder)}`,
       remedy: 'set the option stateDirectory to a folder outside it, or the option trash to false',
     })
   }
@@ -85,10 +85,11 @@ export class Trash implements Keeper {
       const file = keepElsewhere && (await readWhole(path, name, Infinity))
       const keptAt = file && (await keepElsewhere(name, file.data))
       const effect = keptAt ? `are kept in ${dirname(keptAt)}, without a bound` : 'are not kept'
+      const risk = keptAt && isInside(keptAt, folder) ? `, so its copy lies ${exposedIn(folder)}` : ''
       reporter.report({
         code: 'ERR_DENIED',
         subject: `trash ${(error as NodeJS.ErrnoException).code} ${folder}`,
-        cause: `a file of ${folder} cannot be copied to the trash`,
+        cause: `a file of ${folder} cannot be copied to the trash${risk}`,
         detail: `old contents such as those of ${JSON.stringify(name)} ${effect} (${String(error)})`,
         remedy: 'set the option stateDirectory to a writable folder with free space, or the option trash to false',
       })
@@ -303,4 +304,12 @@ function realPathOf(path: string): string {
   } catch {
     return dirname(path) === path ? path : join(realPathOf(dirname(path)), basename(path))
   }
+}
+
+function isInside(file: string, folder: string): boolean {
+  return join(realPathOf(dirname(file)), sep).startsWith(join(realPathOf(folder), sep))
+}
+
+function exposedIn(folder: string): string {
+  return `inside the shared folder ${folder}, where a web server could publish deleted files`
 }

@@ -139,6 +139,7 @@ for (const Kind of [FileOutput, FileSync]) {
       await new Promise((resolve) => share.once('written', resolve))
     })
     t.match(warnings.join(), /cannot be copied to the trash/)
+    t.equal(/inside the shared folder.*web server/.test(warnings.join()), Kind === FileSync)
     t.strictSame(Object.values(await filesOf(folder)).sort(), Kind === FileSync ? ['1', '2'] : ['2'])
   })
 
