@@ -103,7 +103,7 @@ async function deploy(
   progress.show(`packing ${source}`)
   // The app is checked before packing, so that an error names the source folder and not the copy.
   await findApp(app, source)
-  if (buildFolder.test(folder)) {
+  if (buildFolder.test(folder === 'src' ? basename(dirname(source)) : folder)) {
     const cause = `the app's name ${app} comes from the build folder ${folder}, so another project can replace it`
     warn(
       `${cause}; build it into a folder with its own name, and deploy ${join(dirname(path), '<name>', basename(path))}`,

@@ -231,13 +231,15 @@ for (const { version, commit } of besideReleases) {
   })
 }
 
-t.test('a deploy warns of the name of a build folder, and a failed trial names its remedy', async (t) => {
-  const [{ peer }, cwd] = [await hosted(t, trusting), await tempFolder(t)]
-  await writeFiles(cwd, { key: keys.privateKey, 'dist/index.js': broken('no region') })
-  const args = [main, 'start', peer.name, 'dist/index.js', '--sign', 'key']
-  const stderr = await new Promise((done) =>
-    execFile(process.execPath, args, { cwd, env: childEnv() }, (_, __, err) => done(err)),
-  )
-  t.match(stderr, /name dist\/index comes from the build folder.*dist\/<name>\/index\.js/)
-  t.match(stderr, /no region.*without the environment.*--no-trial/)
-})
+for (const [name, folder] of Object.entries({ dist: 'dist', src: 'dist/src' })) {
+  t.test(`a deploy warns of the build folder ${folder}, and a failed trial names its remedy`, async (t) => {
+    const [{ peer }, cwd] = [await hosted(t, trusting), await tempFolder(t)]
+    await writeFiles(cwd, { key: keys.privateKey, [`${folder}/index.js`]: broken('no region') })
+    const args = [main, 'start', peer.name, `${folder}/index.js`, '--sign', 'key']
+    const stderr = await new Promise((done) =>
+      execFile(process.execPath, args, { cwd, env: childEnv() }, (_, __, err) => done(err)),
+    )
+    t.match(stderr, new RegExp(`name ${name}/index comes from the build folder.*${folder}/<name>/index[.]js`))
+    t.match(stderr, /no region.*without the environment.*--no-trial/)
+  })
+}
