@@ -421,7 +421,7 @@ export interface QueueInfo {
 export interface QueueOverview extends QueueInfo {
   /** The live peers of this cluster that take these jobs. */
   readonly workers: readonly string[]
-  /** Whether jobs wait without a pause, while none runs and no worker is known. */
+  /** Whether jobs wait without a pause, while none runs and the cluster has no worker. On JetStream, any job counts. */
   readonly isUnserved: boolean
   /**
    * Since about when the oldest waiting job is due, unix time in milliseconds. Undefined if none waits, and on

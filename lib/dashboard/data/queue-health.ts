@@ -27,11 +27,14 @@ export function totalOf(rows: readonly QueueRow[], state: Counted): string {
   return `${count(rows.reduce((sum, row) => sum + (row[state] ?? 0), 0))}${isCut ? '+' : ''}`
 }
 
-/** The names in trouble, the worst first. */
+/** The names in trouble, the worst first. Without a worker, the jobs that JetStream counts as running wait too. */
 export function troubledOf(rows: readonly QueueRow[]): { dead: QueueRow[]; unserved: QueueRow[] } {
   return {
     dead: rows.filter(({ dead }) => dead).sort((a, b) => (b.dead ?? 0) - (a.dead ?? 0)),
-    unserved: rows.filter(({ isUnserved }) => isUnserved).sort((a, b) => b.waiting - a.waiting),
+    unserved: rows
+      .filter(({ isUnserved }) => isUnserved)
+      .map((row) => ({ ...row, waiting: row.waiting + (row.running ?? 0) }))
+      .sort((a, b) => b.waiting - a.waiting),
   }
 }
 
@@ -40,7 +43,12 @@ export function queueFindings(queue: QueueState | null, rows: readonly QueueRow[
   const { dead, unserved } = troubledOf(rows)
   return [
     ...(queue?.silentSince ? [{ text: 'The queue does not answer.', link: queuesLink() }] : []),
-    ...findingsOf(unserved, 'waiting', 'waiting job and no worker', 'waiting jobs and no worker'),
+    ...findingsOf(
+      unserved,
+      'waiting',
+      'waiting job and no worker in this cluster',
+      'waiting jobs and no worker in this cluster',
+    ),
     ...findingsOf(dead, 'dead', 'dead letter', 'dead letters'),
   ]
 }

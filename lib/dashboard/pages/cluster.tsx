@@ -100,7 +100,7 @@ function QueueFigures() {
         {...(rows.some((row) => row.dead === null) ? unknown : { value: totalOf(dead, 'dead') })}
       />
       <Figure
-        name="No worker"
+        name="No worker in this cluster"
         link={linkTo(unserved[0], 'waiting')}
         value={totalOf(unserved, 'waiting')}
         note="waiting"

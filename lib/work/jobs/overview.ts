@@ -23,22 +23,24 @@ export function overviewOf(
   peers: readonly string[],
   now: number,
 ): QueueOverview {
-  const { waiting, running = 0, isPaused = false, otherQueues = [] } = info
+  const { isPaused = false, otherQueues = [] } = info
   const { heads = [], atLeast = [] } = survey ?? {}
   const workers = peers.filter((peer) => !otherQueues.includes(peer))
   const times = heads.flatMap((head) => (typeof head === 'number' ? head : (decodeJob(head)?.enqueuedAt ?? [])))
   return {
     ...info,
     workers,
-    // A running job shows a worker that shares the queue but not the cluster.
-    isUnserved: waiting > 0 && workers.length === 0 && !isPaused && (running === 0 || countsDelayedAsRunning(info)),
+    isUnserved: workers.length === 0 && !isPaused && needsWorker(info),
     oldestDueAt: times.length === 0 ? undefined : Math.floor(Math.min(now, ...times)),
     atLeast,
   }
 }
 
-function countsDelayedAsRunning({ delayed }: QueueInfo): boolean {
-  return delayed === undefined
+function needsWorker({ waiting, delayed, running = 0 }: QueueInfo): boolean {
+  // JetStream counts a job as running from its first delivery on, even when it is back in the queue and overdue.
+  if (delayed === undefined) return waiting + running > 0
+  // A running job shows a worker that shares the queue but not the cluster.
+  return waiting > 0 && running === 0
 }
 
 /** The counts of a name that RabbitMQ does not report, as this peer has not used it. */

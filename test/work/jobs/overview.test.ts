@@ -1,5 +1,6 @@
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
+import { overviewOf } from '../../../lib/work/jobs/overview.js'
 import { until } from '../../fixtures/until.js'
 import { onCallContract } from '../fixtures/on-call-contract.js'
 import { folder, peerWith } from '../fixtures/queued.js'
@@ -22,4 +23,11 @@ t.test('the oldest due job is found behind jobs of a higher priority', async (t)
   await until(() => Date.now() > enqueuedAt! + 1)
   await work.enqueue('mail', 2, { priority: 5 })
   t.hasStrict(await work.overview(), [{ waiting: 2, oldestDueAt: Math.floor(enqueuedAt!) }])
+})
+
+t.test('running jobs need a worker if the engine counts delayed jobs among them', async (t) => {
+  const isUnserved = (delayed: number | undefined, running: number, workers: string[] = []): boolean =>
+    overviewOf({ name: 'mail', waiting: 0, delayed, running, dead: 0 }, undefined, workers, 0).isUnserved
+  t.ok(isUnserved(undefined, 25))
+  t.strictSame([isUnserved(undefined, 25, ['a']), isUnserved(undefined, 0), isUnserved(0, 25)], [false, false, false])
 })
