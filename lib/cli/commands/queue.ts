@@ -82,6 +82,7 @@ export function queue(program: Command): void {
       if (options.discardAll) return discardAll(address, name, options)
       if ((options.before ?? options.dryRun) !== undefined) throw new Error('--before and --dry-run need --discard-all')
       if (job !== undefined) {
+        await needOnCall(client, '--job')
         const found = await client.ask(
           `/jobs/${encodeURIComponent(job)}/status${json ? '' : `?preview=${valueLength}`}`,
         )
@@ -103,6 +104,7 @@ export function queue(program: Command): void {
       const isChange = (pause ?? resume ?? perSecond) !== undefined
       if (name === undefined) {
         if (isChange || state !== undefined) throw new Error('the name of the jobs is missing')
+        if (options.overview && (await isOld(client))) warn(tooOld(client, '--overview'))
         if (json) return printJSON(await client.ask(options.overview ? '/queues?overview=true' : '/queues'))
         return printQueues(await overviewOf(client))
       }
@@ -117,12 +119,40 @@ export function queue(program: Command): void {
         )
         return client.ask(`${path}?${given.join('&')}`)
       }
-      return state === undefined ? listDead(list, options) : listState(list, options)
+      if (state === 'finished') await needOnCall(client, '--state finished')
+      const order = await orderOf(client, options)
+      return (state === undefined ? listDead : listState)(list, { ...options, ...(order && { order }) })
     })
 }
 
 /** Asks for the jobs of one name. */
 type List = (query: Readonly<Record<string, string | number | undefined>>) => Promise<unknown>
+
+/** Whether the peer lists the routes of a release up to 1.3.0. Such a peer ignores an unknown query in silence. */
+async function isOld(client: PeerClient): Promise<boolean> {
+  const description = await client.ask('/openapi.json').catch((error: unknown) => {
+    // A proxy may hide this route.
+    if (!(error instanceof PeerRefusal)) throw error
+  })
+  const { paths = {} } = (description ?? {}) as { paths?: object }
+  return '/queues' in paths && !('/discards' in paths)
+}
+
+function tooOld({ name }: PeerClient, what: string): string {
+  return `the peer ${name} is too old for ${what}; ask a peer of a release after 1.3.0`
+}
+
+async function needOnCall(client: PeerClient, what: string): Promise<void> {
+  if (await isOld(client)) throw new Error(tooOld(client, what))
+}
+
+/** The order in which the peer will list the jobs. */
+async function orderOf(client: PeerClient, { order, state, json }: QueueOptions): Promise<string | undefined> {
+  const wanted = order ?? (state === undefined && !json ? 'newest' : undefined)
+  if (wanted !== 'newest' || !(await isOld(client))) return wanted
+  warn(`the oldest come first: ${tooOld(client, 'the order newest')}`)
+  return 'oldest'
+}
 
 /** A command asks only once, so it can afford the full counts of a large queue. */
 async function overviewOf(client: PeerClient): Promise<Queued[]> {
@@ -140,7 +170,7 @@ async function listState(list: List, options: QueueOptions): Promise<void> {
   printPage((await list({ state, from, order })) as JobPage)
 }
 
-async function listDead(list: List, { json, from, order = json ? 'oldest' : 'newest' }: QueueOptions): Promise<void> {
+async function listDead(list: List, { json, from, order = 'oldest' }: QueueOptions): Promise<void> {
   const preview = json ? undefined : cellLength
   // JetStream and RabbitMQ refuse a request for pages.
   const withoutPages = (error: unknown): undefined => {
@@ -161,6 +191,7 @@ async function discardAll(address: PeerAddress, name: string | undefined, option
   if (name === undefined) throw new Error('the name of the jobs is missing')
   const { before, dryRun, json } = options
   const body = { name, before: /^\d+$/.test(before ?? '') ? Number(before) : before, dryRun }
+  await needOnCall(clientFor(address, options), '--discard-all')
   const client = clientFor(address, { ...options, timeout: discardSeconds })
   const { count, isCut } = (await client.ask('/discards', { method: 'POST', json: body })) as Discarded
   if (json) return printJSON({ count, isCut })
