@@ -1,7 +1,8 @@
 #!/usr/bin/env node
 import { CommanderError, InvalidArgumentError } from 'commander'
 import { program } from './program.js'
-import { reasonOf, warn } from './common/output.js'
+import { reasonOf } from '../common/thrown.js'
+import { warn } from './common/output.js'
 
 /** Exit code for invalid arguments, as in most Unix commands. */
 const exitUsage = 2

@@ -9,6 +9,31 @@ export function messageOf(thrown: unknown): string {
   }
 }
 
+/** Most inner errors that one reason reads, as causes may form a circle. */
+const innerErrorsMax = 16
+
+/**
+ * The message of an error, for people. An empty message, as of a refused connection's AggregateError, is replaced by
+ * the reasons of the inner errors or the cause, or else by the code or the name. Never throws.
+ */
+export function reasonOf(thrown: unknown): string {
+  let left = innerErrorsMax
+  const read = (error: unknown): string => {
+    const message = messageOf(error)
+    if (message !== '' || !(error instanceof Error)) return message
+    const { errors, cause, name } = error as Partial<AggregateError>
+    const inner = (Array.isArray(errors) && errors.length > 0 ? errors : [cause ?? '']).slice(0, left)
+    left -= inner.length
+    return inner.map(read).filter(Boolean).join('; ') || messageOf(codeOf(error) ?? name)
+  }
+  try {
+    return read(thrown)
+  } catch {
+    // a proxy or a getter may throw when it is read
+    return messageOf(thrown)
+  }
+}
+
 /** The error itself, or an error that has the value as its cause. */
 export function toError(thrown: unknown): Error {
   return thrown instanceof Error ? thrown : new Error(messageOf(thrown), { cause: thrown })

@@ -1,7 +1,8 @@
 /** The one channel for losses and warnings. Each reaches the logger, the metrics, the dashboard and the process. */
 import { dropOldest } from './pure/bounded.js'
 import { errorCodes, type ErrorCode } from './errors.js'
-import { codeOf } from './thrown.js'
+import { escaped, escapedLines } from './escapes.js'
+import { codeOf, reasonOf } from './thrown.js'
 import { systemClock, type Clock } from './time/clock.js'
 
 /** What can be lost: the label `what` of the metric `telepathine_losses_total`. */
@@ -186,7 +187,14 @@ export function warnUnheard(error: Error, reporter = ofProcess): void {
   const code = errorCodes.find((known) => known === codeOf(error)) ?? 'ERR_HANDLER'
   const subject = frames === '' ? `${name}: ${message}` : frames
   const remedy = 'listen for the event error'
-  reporter.report({ code, subject, cause: 'an error had no listener', detail: `${name}: ${message}`, remedy, error })
+  reporter.report({
+    code,
+    subject,
+    cause: 'an error had no listener',
+    detail: `${name}: ${reasonOf(error)}`,
+    remedy,
+    error,
+  })
 }
 
 /** Lets all warnings be printed again. For tests, which share a process. */
@@ -206,14 +214,20 @@ export function countOf({ code, lost, count = 1 }: Report): string {
   return lost === undefined ? `(${code})` : `(${code}, lost ${lost}: ${count})`
 }
 
+/** Escapes control characters, because an error's text may quote an input. */
 function print(report: Report): void {
   const { code, lost, error } = report
   if (error === undefined) {
-    return process.emitWarning(textOf(report), lost === undefined ? { code } : { code, detail: countOf(report) })
+    const text = escapedLines(textOf({ ...report, detail: report.detail && escaped(report.detail) }))
+    return process.emitWarning(text, lost === undefined ? { code } : { code, detail: countOf(report) })
   }
   const own = codeOf(error)
-  const detail = `${framesOf(error)}\n(there is no listener for the event error)`
-  process.emitWarning(error.message, { type: error.name, detail, ...(typeof own === 'string' && { code: own }) })
+  const detail = `${escapedLines(framesOf(error))}\n(there is no listener for the event error)`
+  process.emitWarning(escapedLines(reasonOf(error)), {
+    type: error.name,
+    detail,
+    ...(typeof own === 'string' && { code: own }),
+  })
 }
 
 function framesOf({ stack = '' }: Error): string {

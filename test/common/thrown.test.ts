@@ -1,5 +1,5 @@
 import t from 'tap'
-import { codeOf, messageOf, toError } from '../../lib/common/thrown.js'
+import { codeOf, messageOf, reasonOf, toError } from '../../lib/common/thrown.js'
 
 t.test('any thrown value has a message, and becomes an error', async (t) => {
   const error = Object.assign(new Error('full'), { code: 'ENOSPC' })
@@ -8,4 +8,12 @@ t.test('any thrown value has a message, and becomes an error', async (t) => {
   t.strictSame(values.map(codeOf), ['ENOSPC', undefined, undefined, undefined])
   t.equal(toError(error), error)
   t.match(toError(7), { message: '7', cause: 7 })
+})
+
+t.test('an error without a message has a reason', async (t) => {
+  const both = new AggregateError([new Error('a'), Object.assign(new Error(), { code: 'EPIPE' })])
+  const circle = new RangeError()
+  circle.cause = circle
+  const errors = [both, new Error('', { cause: both }), new Error('own', { cause: both }), circle]
+  t.strictSame(errors.map(reasonOf), ['a; EPIPE', 'a; EPIPE', 'own', 'RangeError'])
 })

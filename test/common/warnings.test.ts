@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { forgetWarnings, quietMs, type Report, warnOnce, warnUnheard } from '../../lib/common/warnings.js'
+import { forgetWarnings, quietMs, type Report, reportToAll, warnOnce, warnUnheard } from '../../lib/common/warnings.js'
 import { Telepathine } from '../../lib/index.js'
 import { childEnv } from '../fixtures/script.js'
 import { long } from '../fixtures/long.js'
@@ -107,4 +107,16 @@ long('a process that ends while ready() waits for start() prints a warning', asy
   const { stderr } = await promisify(execFile)(process.execPath, args, { env: childEnv() })
   t.match(stderr, /ready\(\) of 127\.0\.0\.1:4711 waits for start\(\), which was never called/)
   t.equal(stderr.match(/waits for start/g)?.length, 1)
+})
+
+t.test('a process warning escapes the control characters of an error', async (t) => {
+  forgetWarnings()
+  const seen = await warnings(() => {
+    reportToAll({ code: 'ERR_HANDLER', subject: 'mail', cause: 'dead', detail: '\u001b[2J\n', lost: 'dead_letters' })
+    warnUnheard(new Error('\u001b[2J'))
+  })
+  t.strictSame(
+    seen.map(({ message }) => message),
+    ['dead: \\u001b[2J\\u000a', '\\u001b[2J'],
+  )
 })

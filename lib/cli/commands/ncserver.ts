@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
-import { codeOf } from '../../common/thrown.js'
+import { codeOf, reasonOf } from '../../common/thrown.js'
 import type { NCServer } from '../../netcluster/index.js'
-import { reasonOf, warn } from '../common/output.js'
+import { warn } from '../common/output.js'
 import { exit } from '../common/shutdown.js'
 
 /** Adds the command `ncserver`: runs the channel server of this machine. */

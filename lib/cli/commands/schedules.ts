@@ -44,7 +44,7 @@ export function schedules(program: Command): void {
 
 function rowOf({ name, when, timeZone, isPaused, nextAt, lastAt, lastOutcome, lastError }: ScheduleRow): string[] {
   const times = typeof when === 'number' ? `every ${when} ms` : [when, timeZone].filter(Boolean).join(' ')
-  const outcome = lastError === undefined ? lastOutcome : `${lastError.code}: ${lastError.message}`
+  const outcome = lastError === undefined ? lastOutcome : `${lastError.code}: ${lastError.reason ?? lastError.message}`
   return [name, times, isPaused ? 'paused' : timeOf(nextAt), timeOf(lastAt), outcome ?? '-']
 }
 

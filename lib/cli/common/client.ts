@@ -2,7 +2,7 @@ import type { ClientRequest, IncomingMessage } from 'node:http'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { PeerAddress } from './arguments.js'
-import { reasonOf } from './output.js'
+import { reasonOf } from '../../common/thrown.js'
 
 /** An HTTP request to a peer. */
 export interface PeerRequest {

@@ -111,7 +111,7 @@ function valueOf({ isLarge }: Partial<JobRow>, text: string | undefined): string
 }
 
 function errorOf({ error }: Partial<JobRow>): string | undefined {
-  return error && `${error.code}: ${error.message}`
+  return error && `${error.code}: ${error.reason ?? error.message}`
 }
 
 /** Each line is indented, so that an error's message cannot pose as a field. */

@@ -61,14 +61,6 @@ function logLine(line: string): void {
   process.stderr.write(`${line}\n`)
 }
 
-/** Returns the message of an error. An AggregateError may have none, so the messages of its causes are joined. */
-export function reasonOf(error: unknown): string {
-  if (!(error instanceof Error)) return String(error)
-  if (error.message !== '') return error.message
-  const inner = error instanceof AggregateError ? error.errors.map(reasonOf).join('; ') : ''
-  return inner || ((error as NodeJS.ErrnoException).code ?? error.name)
-}
-
 /**
  * Removes control characters from a text, and escapes those that change its direction. `keepLines` keeps line breaks
  * and tabs, and everything if the output is not a terminal.

@@ -47,7 +47,7 @@ function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; re
         {lastError && (
           <>
             {' '}
-            <Text of={`${lastError.code}: ${lastError.message}`} className="bad" />
+            <Text of={`${lastError.code}: ${lastError.reason ?? lastError.message}`} className="bad" />
           </>
         )}
       </p>

@@ -75,7 +75,7 @@ function Job({ job, isOpen }: JobProps) {
     <>
       {error && (
         <p>
-          <b>{error.code}</b> <Text of={error.message.slice(0, lengthMax)} className="bad" />
+          <b>{error.code}</b> <Text of={(error.reason ?? error.message).slice(0, lengthMax)} className="bad" />
         </p>
       )}
       {state !== 'failed' && (

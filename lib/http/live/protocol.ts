@@ -26,7 +26,7 @@ export interface ScheduleRow {
   readonly nextAt?: number
   readonly lastAt?: number
   readonly lastOutcome?: 'done' | 'failed'
-  readonly lastError?: { readonly code: string; readonly message: string }
+  readonly lastError?: { readonly code: string; readonly message: string; readonly reason?: string }
 }
 
 /** A job in the queue, as in the answers of `GET /queues/<name>`. */
@@ -50,7 +50,13 @@ export interface JobRow {
   /** The peer that runs it, or that gave it up. */
   readonly worker?: string
   /** The last error of a dead letter. */
-  readonly error?: { readonly code: string; readonly message: string; readonly peer?: string; readonly stack?: string }
+  readonly error?: {
+    readonly code: string
+    readonly message: string
+    readonly reason?: string
+    readonly peer?: string
+    readonly stack?: string
+  }
 }
 
 /** The answer of `GET /jobs/<token>/status?preview=`. A finished job has lost the fields of its enqueuing. */

@@ -5,6 +5,7 @@ import { integer, type Exchange } from '../exchange.js'
 import { preview } from '../live/preview.js'
 import { listPieces } from '../json-pieces.js'
 import type { Route } from '../routes.js'
+import { listedError } from './job-error.js'
 
 const previewMax = 100_000
 /** Dead letters in a list without pages. */
@@ -174,7 +175,7 @@ function rowOf({ input, result, error, ...rest }: Partial<JobStatus>, lengthMax:
   return {
     ...rest,
     ...(rest.isLarge === false && (rest.state === 'done' ? { result: shown(result) } : { input: shown(input) })),
-    ...(error !== undefined && { error: { ...refusalOf(error).body, stack } }),
+    ...(error !== undefined && { error: { ...listedError(error), stack } }),
   }
 }
 

@@ -5,6 +5,7 @@ import { refusalOf, Refusal } from '../errors.js'
 import type { Exchange } from '../exchange.js'
 import { listPieces } from '../json-pieces.js'
 import type { Route } from '../routes.js'
+import { listedError } from './job-error.js'
 
 /**
  * Routes for the schedules in this peer's queue. The `name` in their paths is the id of a schedule.
@@ -72,9 +73,12 @@ async function schedulesOf(work: Dispatcher): Promise<ScheduleInfo[]> {
 
 function infoOf({ lastError, ...rest }: ScheduleInfo, showsErrors: boolean): object {
   if (lastError === undefined) return rest
-  const { code, body } = refusalOf(lastError)
+  const { code } = refusalOf(lastError)
   // the text and the data of an error can contain the job's input
-  return { ...rest, lastError: showsErrors ? body : { code, message: 'the text of the error needs the token' } }
+  return {
+    ...rest,
+    lastError: showsErrors ? listedError(lastError) : { code, message: 'the text of the error needs the token' },
+  }
 }
 
 function unknown(): Refusal {

@@ -1,4 +1,4 @@
-import { messageOf } from '../../common/thrown.js'
+import { reasonOf } from '../../common/thrown.js'
 import type { Clock } from '../../common/time/clock.js'
 import { escaped } from '../../common/escapes.js'
 import { countOf, type Report, type ReportSink, textOf, warnOnce } from '../../common/warnings.js'
@@ -188,7 +188,7 @@ export class Problems implements ReportSink {
 
 /** The message of anything that was thrown, short enough for a line. Never throws. */
 export function shortMessageOf(thrown: unknown): string {
-  return messageOf(thrown).slice(0, textLengthMax / 2)
+  return reasonOf(thrown).slice(0, textLengthMax / 2)
 }
 
 function lineOf({ cause, detail, remedy }: Pick<Report, 'cause' | 'detail' | 'remedy'>): string {

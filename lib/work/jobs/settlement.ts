@@ -5,14 +5,22 @@ import { attemptsMade, backoffAfter, hasAttemptsLeft } from '../../queue/attempt
 import type { Counting, Delivery } from '../../queue/engine.js'
 import { Refusal } from '../wire/frame.js'
 import { refusalOf } from '../server/handler.js'
-import { decodeJob, encodeOutcome, type JobFailure, type JobOutcome, type JobRecord, type StoredValue } from './job.js'
+import {
+  decodeJob,
+  encodeOutcome,
+  jobError,
+  type JobFailure,
+  type JobOutcome,
+  type JobRecord,
+  type StoredValue,
+} from './job.js'
 import { cancelledMessage, type JobCall } from './job-call.js'
 import type { JobStore } from './job-store.js'
 import { recordOf } from '../wire/error-record.js'
 import { isInvalidInput } from '../server/validation.js'
 import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
-import { toError } from '../../common/thrown.js'
+import { reasonOf, toError } from '../../common/thrown.js'
 import type { FailedJob } from '../../peer/types.js'
 
 const log = createDebug('telepathine:work')
@@ -152,7 +160,7 @@ export class Settlement {
       code,
       subject: service,
       cause: `the job ${token} of ${JSON.stringify(service)} is a dead letter`,
-      detail: message,
+      detail: reasonOf(jobError(failure)),
       remedy: 'remove the cause, and call retry() with its token',
       lost: 'dead_letters',
       isHeard: this.#announce('dead', delivery, {

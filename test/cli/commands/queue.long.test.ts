@@ -3,6 +3,7 @@ import { served } from '../../http/fixtures/ask.js'
 import { queued } from '../../http/fixtures/queued.js'
 import { telepathine } from '../fixtures/run.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
+import { releasedPackage, releases } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 
 t.jobs = 2
@@ -185,4 +186,31 @@ t.test('the newest dead letters come first with a stack as text, and all can be 
     { code: 1, stderr: /need --discard-all/ },
   ])
   t.equal((await run('mail', '--discard-all')).stdout, 'discarded 101\n')
+})
+
+t.test('an error without a message shows its inner errors to people, and stays the same for programs', async (t) => {
+  const lines: string[] = []
+  const { peer, work } = await queued(t, { logger: { warn: (line: string) => void lines.push(line), info() {} } })
+  work.serve('mail', () => Promise.reject(new AggregateError([new Error('v4'), new Error('v6')])), { durable: true })
+  const job = await work.enqueue('mail', 1, { attempts: 1 })
+  t.equal(await work.outcome(job).catch((error: Error) => error.message), '')
+  for (const args of [['mail'], ['--job', job]])
+    t.match((await telepathine(t, ['queue', peer.name, ...args])).stdout, 'ERR_HANDLER: v4; v6')
+  for (const text of ['AggregateError: v4; v6', 'dead letter: v4; v6']) t.match(lines.join(), text)
+})
+
+t.test('the command says that a peer of 1.3.0 is too old', async (t) => {
+  const folder = await releasedPackage(releases.find(({ version }) => version === '1.3.0')!.commit)
+  const { Telepathine } = (await import(`${folder}/dist/lib/index.js`)) as typeof import('../../../lib/index.js')
+  const old = (await import(`${folder}/dist/lib/work/index.js`)) as typeof import('../../../lib/work/index.js')
+  const peer = await new Telepathine(0, [], { http: true }).start().ready()
+  const queue = await old.openQueue('memory:')
+  t.teardown(() => peer.stop().then(() => queue.close()))
+  const job = await new old.Dispatcher(peer, { queue }).enqueue('mail')
+  const run = (...args: string[]) => telepathine(t, ['queue', peer.name, ...args])
+  t.match(await Promise.all([run('mail'), run('--job', job), run('mail', '--discard-all')]), [
+    { code: 0, stdout: /^TOKEN/, stderr: /oldest come first.* too old/ },
+    { code: 1, stderr: /too old for --job/ },
+    { code: 1, stderr: /too old for --discard-all/ },
+  ])
 })
