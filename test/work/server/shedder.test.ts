@@ -135,6 +135,16 @@ t.test('calls that end just before their deadline are late only if they were rea
   t.strictSame([shedsAfter(50), shedsAfter(150)], [false, true])
 })
 
+t.test('an overload that has ended costs no call of a later backlog', async (t) => {
+  const { crew, call, load } = await worker(1, true, (ms) => ms)
+  await load(100, 25, 90_000)
+  await crew.sim.run(2_000)
+  call(90_000, 600)
+  const calls = await load(20, 1, 1)
+  await crew.sim.run(1_000)
+  t.equal(successes(calls), 20)
+})
+
 t.test('calls that always time out cost the quick calls between them nothing', async (t) => {
   const { crew, load } = await worker(4, true, (ms) => ms)
   const quick = []
