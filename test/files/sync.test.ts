@@ -741,7 +741,9 @@ t.test("a restored backup wins, and another peer's later edit is kept", async (t
   const restored = await emptyFolder(t)
   writeFileSync(join(restored, 'x'), 'archived')
   swap(a.folder, restored)
+  await until(() => b.errors.includes('ERR_DENIED'))
   await allHave([b, a], { x: 'archived' })
+  t.strictSame(b.errors, ['ERR_DENIED'])
   t.strictSame(await trashed(stateDirectory), ['x=edited'])
 })
 
