@@ -72,6 +72,17 @@ export class Store<V = unknown> {
    * @throws TelepathineError by rejection: `ERR_VALUE`, also for `expiresAt`; `ERR_TOO_LARGE`; `ERR_OPTION` without a
    * function; `ERR_BUSY` if other processes were faster 1,000 times in a row. The value is unchanged then.
    */
+  update<Next extends V | undefined>(
+    key: string,
+    change: (old: V | undefined) => Next,
+    expiresAt: number | ((present: number | undefined) => number | undefined) | undefined,
+  ): Promise<Next>
+  /** Replaces a value atomically, and keeps its lifetime unless `expiresAt` is given. */
+  update<Next extends V | undefined>(
+    key: string,
+    change: (old: V | undefined) => Next,
+    expiresAt?: number,
+  ): Promise<Next>
   async update<Next extends V | undefined>(
     key: string,
     change: (old: V | undefined) => Next,
