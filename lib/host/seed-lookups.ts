@@ -64,8 +64,9 @@ export class SeedLookups {
     this.#cancelTimer = clock.after(missingEveryMs, () => this.#lookAgain())
     this.#sinceLookMs = (this.#sinceLookMs + missingEveryMs) % lookEveryMs
     const isAlive = (address: string): boolean => this.#parts.isJoined(address) || seeds.isOwn(address, name)
-    const missing = [...this.#listed].filter(([, addresses]) => !addresses.some(isAlive)).map(([seed]) => seed)
-    for (const seed of this.#sinceLookMs === 0 ? seeds.of(name) : missing) this.follow(seed)
+    for (const seed of seeds.of(name)) {
+      if (this.#sinceLookMs === 0 || this.#listed.get(seed)?.some(isAlive) !== true) this.follow(seed)
+    }
   }
 
   /** Begins no further look-up. The results of pending look-ups are still used. */
