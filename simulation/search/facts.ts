@@ -118,6 +118,8 @@ type Data =
   | { readonly is: 'missed'; readonly peer: string; readonly count: number }
   | { readonly is: 'tracked' | 'untracked'; readonly id: number }
   | { readonly is: 'entered' | 'left'; readonly peer: string; readonly id: number }
+  /** The machine of a process that has stopped no longer refuses connections. */
+  | { readonly is: 'silenced' }
   | { readonly is: 'added'; readonly amount: number }
 
 /** All that a program can read, with the numbers of the values in place of the values. */

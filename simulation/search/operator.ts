@@ -156,6 +156,7 @@ export class Operator {
     this.#wasEventful = true
     if (how === 'stop' || how === 'drain') return this.#stop(process, how).then(() => this.#remove(process, false))
     if (process.phase !== 'stopped') this.#report(process.number, { is: 'killed', silently: how === 'vanish' })
+    else if (how === 'vanish') this.#report(process.number, { is: 'silenced' })
     this.#remove(process, how === 'vanish')
     return undefined
   }

@@ -25,6 +25,9 @@ export class Health implements Part {
   readonly #check: Check
   /** All that was ever written to maps. */
   #sharedBytes = 0
+  /** Stopped peers whose machines have vanished, and peers that some other one has reported as failed. */
+  readonly #silenced = new Set<string>()
+  readonly #failed = new Set<string>()
   readonly #accounts = new Map<Process, Account>()
 
   constructor(truth: Truth, check: Check) {
@@ -75,6 +78,10 @@ export class Health implements Part {
       case 'stopping':
         account.isHeld = fact.is === 'held'
         return
+      case 'silenced':
+        return void this.#silenced.add(process.name)
+      case 'peer:stop':
+        return void (fact.reason === 'failed' && this.#failed.add(fact.peer))
       case 'threw':
         return void account.unreported++
       case 'error':
@@ -113,6 +120,7 @@ export class Health implements Part {
   #mayLackReceipts(process: Process): boolean {
     const { isCalm, reach, processes } = this.#truth
     if (isCalm) return false
+    if ([...this.#silenced].some((name) => this.#failed.has(name))) return true
     const hasEndedUnseen = ({ end, isConfirmed }: Process): boolean => end === 'vanish' || !isConfirmed
     return process.isReleased || !reach.isFaultless(process.endedAt) || processes.some(hasEndedUnseen)
   }
