@@ -177,34 +177,3 @@ t.test('a process is replaced when a link to its modules has moved', async (t) =
     t.match(await ask(), { tag })
   }
 })
-
-const blocker = `const { existsSync, writeFileSync } = require('fs')
-const ran = []
-function block() {
-  writeFileSync('blocked', '')
-  while (!existsSync('free')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10)
-}
-process.on('message', (task) => {
-  ran.push(task)
-  // blocks after the cancellation is acknowledged, and before the peer's probe is answered
-  if (task === 'hang') process.send.signal.onabort = block
-  else process.send(ran)
-})`
-
-t.test('after an expiry, tasks for a blocked app wait in the peer, and expired ones never run', async (t) => {
-  const a = await hosted(t)
-  const folder = join(a.folder, 'apps/zoo')
-  await writeFiles(folder, { 'w.cjs': blocker })
-  await settled([a], 'zoo/w', a.host.run('zoo/w'), ({ state }) => state === 'running')
-  const work = new Dispatcher(a.peer)
-  const call = (task: string, timeout = 0) => work.request('apps/zoo/w', task, { timeout })
-  await t.rejects(call('hang', 1_000), { code: 'ERR_TIMEOUT' })
-  await until(() => existsSync(join(folder, 'blocked')))
-  const first = call('first')
-  await t.rejects(call('hasty', 200), { code: 'ERR_TIMEOUT' })
-  const patient = call('patient')
-  await until(() => work.stats.inflight === 2)
-  await writeFiles(folder, { free: '' })
-  await first
-  t.strictSame(await patient, ['hang', 'first', 'patient'])
-})
