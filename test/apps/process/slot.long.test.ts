@@ -1,13 +1,11 @@
 /** When a new version ends the old one, and where the tasks of a blocked app wait. */
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
 import { rm, symlink } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import t from 'tap'
 import { handOverMs } from '../../../lib/apps/rollout/rollout.js'
 import { readWant } from '../../../lib/apps/rollout/wants.js'
-import { Dispatcher } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
 import { clock } from '../fixtures/clock.js'
 import { hosted, settled, writeFiles } from '../fixtures/hosts.js'
