@@ -138,8 +138,8 @@ t.test('calls that end just before their deadline are late only if they were rea
 t.test('an overload that has ended costs no call of a later backlog', async (t) => {
   const { crew, call, load } = await worker(1, true, (ms) => ms)
   await load(100, 25, 90_000)
-  await crew.sim.run(2_000)
-  call(90_000, 600)
+  call(90_000, 10_000)
+  await crew.sim.run(9_400)
   const calls = await load(20, 1, 1)
   await crew.sim.run(1_000)
   t.equal(successes(calls), 20)
