@@ -3,6 +3,7 @@ import { createServer, type AddressInfo, type Socket } from 'node:net'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { ChannelModel, ConsumeMessage } from 'amqplib'
+import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import { AMQPEngine, open } from '../../../lib/queue/amqp/engine.js'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
@@ -331,46 +332,70 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     await again.stop()
   })
 
-  await t.test('a key is known while its job is held and while its outcome is kept', async (t) => {
-    const broker = new Broker(server.url)
-    const brief = new AMQPEngine(broker.connect, { name: 'brief', keepMs: 1_500 })
+  await t.test('a key is known while its job is held, while its outcome is kept, and for a dead letter', async (t) => {
+    const { engine: one } = await engine(t)
+    const received = await receiving(one, 'known', 10)
+    for (const [at, end] of (['finish', 'bury'] as const).entries()) {
+      const keyed = (delayMs: number) => one.add({ ...job(`to ${end}`, 'known', true), delayMs })
+      await keyed(600)
+      await keyed(0)
+      await until(() => received.length > 2 * at)
+      t.equal(await keyed(0), 'dropped')
+      // arrives after the delayed duplicate
+      await one.add({ ...job('later', 'known'), delayMs: 900 })
+      await until(() => received.length > 2 * at + 1)
+      await one[end](received[2 * at] as Delivery, new Uint8Array(1))
+      t.equal(await keyed(0), 'dropped')
+    }
+    t.equal(await one.revive('to bury'), true)
+    await until(() => received.length > 4)
+    t.strictSame(
+      received.map(({ token }) => token),
+      ['to finish', 'later', 'to bury', 'later', 'to bury'],
+    )
+  })
+
+  await t.test('the key of a held job is renewed within each half of `keep`', async (t) => {
+    const keepMs = 3_600_000
+    // the connection needs real timers, so the test runs the only long one itself
+    const timers = sinon.spy(globalThis, 'setTimeout')
+    const renewals = () => timers.getCalls().filter(({ args }) => args[1] > keepMs / 10)
+    t.teardown(() => timers.restore())
+    const { broker, engine: one } = await engine(t)
+    const received = await receiving(one, 'renewed', 1)
+    await one.add(job('renewed', 'renewed', true))
+    await until(() => received.length === 1)
+    const channel = await broker.model?.createChannel()
+    for (let times = 0; times < 3; times++) {
+      // a renewal creates the key again
+      await channel?.deleteQueue(`${name}.key.renewed`)
+      const { args, returnValue: timer } = renewals()[times]
+      const [renew, afterMs] = args
+      t.ok(afterMs <= keepMs / 2)
+      clearTimeout(timer)
+      renew()
+      await until(() => renewals().length > times + 1)
+      t.equal(await one.add(job('renewed', 'renewed', true)), 'dropped')
+    }
+  })
+
+  await t.test('the broker forgets a key `keep` after its job is settled, however often it is added', async (t) => {
+    const keepMs = 1_500
+    const brief = new AMQPEngine(new Broker(server.url).connect, { name: 'brief', keepMs })
     t.teardown(() => brief.close())
     await brief.connected
-    const received: Delivery[] = []
-    const tokens = (): string[] => received.map(({ token }) => token)
-    const consumer = await brief.consume('s', 10, (delivery) => void received.push(delivery))
-    const keyed = (delayMs: number) => brief.add({ ...job('k', 's', true), delayMs })
-    const mark = async (token: string): Promise<void> => {
-      await brief.add({ ...job(token, 's'), delayMs: 2_700 })
-      await until(() => tokens().includes(token))
-    }
-    // creates the queues for delays
-    await brief.add({ ...job('first', 's'), delayMs: 2_500 })
-    await until(() => received.length === 1)
-    await keyed(2_500)
-    await keyed(0)
+    const received = await receiving(brief, 's', 10)
+    await brief.add(job('k', 's', true))
+    // lets a part of `keep` pass
+    await brief.add({ ...job('later', 's'), delayMs: 600 })
     await until(() => received.length === 2)
-    await keyed(2_500)
-    await mark('held for longer than keep')
-    await brief.finish(received[1] as Delivery, new Uint8Array(1))
-    await keyed(2_500)
-    await mark('known')
-    t.strictSame(tokens(), ['first', 'k', 'held for longer than keep', 'known'])
-    await keyed(0)
-    await until(() => received.length === 5)
-    await brief.finish(received[4] as Delivery, new Uint8Array(1))
-    await until(async () => {
-      if (received.length === 5) await keyed(0)
-      return received.length > 5
-    }, persistMs)
-    t.strictSame(tokens().slice(4), ['k', 'k'], 'adding jobs with the key does not keep it known for longer')
-    await brief.bury(received[5] as Delivery, new Uint8Array(1))
-    await keyed(0)
-    t.equal(await brief.revive('k'), true)
-    await until(() => received.length === 7)
-    t.equal(tokens()[6], 'k')
-    await Promise.all(received.map((delivery) => brief.finish(delivery, new Uint8Array(1))))
-    await consumer.stop()
+    const settledAt = performance.now()
+    await brief.finish(received.find(({ token }) => token === 'k') as Delivery, new Uint8Array(1))
+    await until(async () => (await brief.add(job('k', 's', true))) === 'stored', persistMs)
+    // only a lower bound, which a stall of this process cannot break
+    t.ok(performance.now() - settledAt >= keepMs, 'not earlier')
+    await until(() => received.length === 3)
+    t.equal(received[2]?.token, 'k')
   })
 
   await t.test('the time that a key stays known begins when its job is settled', async (t) => {
