@@ -123,8 +123,8 @@ t.test('rejects a peer with another key, and both peers report it', { timeout: 4
     })
   const [a, b] = [await peer(port, 'a'.repeat(43)), await peer(port + 1, `b${'a'.repeat(42)}`, `:${port}`)]
   await until(() => /no network key in common/.test(a.stderr) && /no network key in common/.test(b.stderr), patienceMs)
-  // The datagram that the other key sealed may be reported before the connection.
-  t.match(a.stderr, /^telepathine: rejected 127\.0\.0\.1:\d+: no network key in common$/m)
+  // Datagrams may be refused before the connection. The first gets its own line, and this line counts the others.
+  t.match(a.stderr, /^telepathine: rejected 127\.0\.0\.1:\d+: no network key in common( \(and \d+ more\))?$/m)
 })
 
 t.test('commands read and write what a peer knows', { timeout: 400_000 }, async (t) => {
