@@ -1,5 +1,5 @@
 /** The release that the sources are compared with. */
-export const baseline = '1.4.0'
+export const baseline = '1.5.0'
 
 /**
  * The highest allowed ratio of each row to the baseline. A gain lowers its ceiling. A commit may raise a ceiling only
@@ -14,15 +14,15 @@ export const ceilings: Readonly<Record<string, Readonly<Record<string, number>>>
   listing: { instructions: 1.05 },
   calls: { instructions: 1.02 },
   call: { instructions: 1.05 },
-  idle: { instructions: 0.78 },
+  idle: { instructions: 1.03 },
   joining: { connections: 1.05, bytes: 1.05 },
   forming: { connections: 1.05, bytes: 1.05 },
-  resting: { wakes: 0.56, bytes: 1, 'wakes, 1 left': 0.45 },
+  resting: { wakes: 1.03, bytes: 1, 'wakes, 1 left': 1.03 },
   job: { trips: 1, statements: 1.02 },
   delivery: { trips: 1, statements: 1.02 },
   backlog: { trips: 1.02 },
   session: { reading: 1, writing: 1 },
   set: { instructions: 1.05 },
   spreading: { datagrams: 1.02, bytes: 1.05 },
-  counter: { bytes: 0.145 },
+  counter: { bytes: 1.05 },
 }
