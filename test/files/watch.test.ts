@@ -1,10 +1,24 @@
 // Files are written synchronously: a watch must not get the time to take a half-written one for settled.
-import { appendFileSync, existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  appendFileSync,
+  chmodSync,
+  existsSync,
+  mkdirSync,
+  promises,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs'
 import { mkdir, rm, symlink, utimes } from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { useFakeTimers } from 'sinon'
+import { stub, useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
+import { Tree } from '../../lib/files/tree.js'
 import { Watch } from '../../lib/files/watch.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder } from './fixtures/disk.js'
@@ -19,6 +33,14 @@ async function watching(t: Test, path: string, settleMs = 30) {
   return { watch, told }
 }
 
+function withoutPolls(t: Test) {
+  const keepAlive = setInterval(() => undefined, 1_000)
+  t.teardown(() => clearInterval(keepAlive))
+  const clock = useFakeTimers({ toFake: ['setInterval', 'clearInterval'], shouldClearNativeTimers: true })
+  t.teardown(() => clock.restore())
+  return clock
+}
+
 t.test('reports existing files before it resolves', async (t) => {
   const folder = await emptyFolder(t)
   await mkdir(join(folder, 'a/b'), { recursive: true })
@@ -29,7 +51,8 @@ t.test('reports existing files before it resolves', async (t) => {
   t.strictSame(told.sort(), ['settled a/b/c.txt', 'settled d'])
 })
 
-t.test('reports new, changed and deleted files by their names', async (t) => {
+t.test('reports new, changed and deleted files by their names, without a scan', async (t) => {
+  withoutPolls(t)
   const folder = await emptyFolder(t)
   const { told } = await watching(t, folder)
   await mkdir(join(folder, 'ü'))
@@ -160,3 +183,55 @@ t.test('waits for a settling time beyond the range of one timer', async (t) => {
     clock.restore()
   }
 })
+
+/** Watches a private folder on a file system that gives its inode to the next folder, as ext4 often does. */
+async function withReusedInode(t: Test) {
+  const clock = withoutPolls(t)
+  const folder = await emptyFolder(t)
+  for (const name of ['x', 'y']) writeFileSync(join(folder, name), name)
+  const identity = { ino: statSync(folder).ino, birthtimeMs: 1 }
+  const stat = stub(promises, 'stat').callsFake(async (path) => Object.assign(statSync(path), identity))
+  syncBuiltinESMExports()
+  t.teardown(() => (stat.restore(), syncBuiltinESMExports()))
+  const replaced = stub()
+  const watch = await Watch.open(folder, 1, { settled: stub(), failed: (error) => t.error(error), replaced })
+  t.teardown(() => watch.close())
+  const replace = (mode: number): void => {
+    rmSync(folder, { recursive: true })
+    mkdirSync(folder)
+    chmodSync(folder, mode)
+    identity.birthtimeMs++
+  }
+  return { clock, folder, watch, replace, replaced }
+}
+
+const onLinux = { skip: process.platform !== 'linux' }
+
+t.test('a new folder with the old inode and another mode is noticed before its event', onLinux, async (t) => {
+  const { folder, watch, replace, replaced } = await withReusedInode(t)
+  chmodSync(folder, 0o750)
+  await watch.checkRoot()
+  t.equal(replaced.callCount, 0, 'a new mode alone replaces nothing')
+  await watch.checkRoot()
+  replace(0o755)
+  await watch.checkRoot()
+  t.equal(replaced.callCount, 1)
+})
+
+for (const polls of [0, 1]) {
+  t.test(
+    `a new folder with the old inode is noticed ${polls} polls after a burst hid its event`,
+    onLinux,
+    async (t) => {
+      const { clock, folder, watch, replace, replaced } = await withReusedInode(t)
+      const before = Tree.events
+      // Linux holds 16,384 events, and merges equal ones in a row.
+      for (let i = 0; i < 17_000; i++) utimesSync(join(folder, i % 2 === 0 ? 'x' : 'y'), i, i)
+      replace(0o700)
+      await until(() => Tree.events >= before + 16_000)
+      clock.tick(250 * polls)
+      await watch.checkRoot()
+      t.equal(replaced.callCount, 1)
+    },
+  )
+}
