@@ -1,6 +1,7 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { fileMs } from './fixtures/limits.js'
 import { follow } from './fixtures/pages.js'
 import { top } from './fixtures/script.js'
 import { noPostgres, postgres } from './queue/fixtures/postgres.js'
@@ -10,11 +11,10 @@ const guides = readdirSync(join(top, 'docs'))
   .map((file) => `docs/${file}`)
 
 t.jobs = 2
-// many processes, one after the other
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
 for (const path of ['README.md', ...guides, 'SECURITY.md', 'CONTRIBUTING.md']) {
-  t.test(`the code in ${path} runs as shown`, { timeout: 180_000 }, async (t) => {
+  t.test(`the code in ${path} runs as shown`, async (t) => {
     if (path !== 'docs/postgres.md') return follow(t, path)
     if (noPostgres !== undefined) return void t.pass(path, { skip: noPostgres })
     const server = await postgres()

@@ -70,7 +70,7 @@ t.test('this file runs every example', async (t) => {
 })
 
 for (const [name, expected] of Object.entries(examples)) {
-  t.test(`the example ${name} prints its result and ends by itself`, { timeout: 30_000 }, async (t) => {
+  t.test(`the example ${name} prints its result and ends by itself`, async (t) => {
     const script = new Script(t, `simulation/examples/${name}.ts`)
     t.equal(await script.ended, 0)
     t.match(
@@ -95,7 +95,7 @@ async function original(name: string, ports: number): Promise<{ code: string; fi
   return { code: `import { Telepathine as T } from '${sourceOf('telepathine')}'\n${code}`, first }
 }
 
-t.test('the shared memory example of the original README runs unchanged', { timeout: 30_000 }, async (t) => {
+t.test('the shared memory example of the original README runs unchanged', async (t) => {
   const { code, first } = await original('p2p', 8)
   const script = new Script(t, await scriptFile(t, code))
   const writer = `127.0.0.1:${first + 1}`
@@ -108,12 +108,12 @@ t.test('the shared memory example of the original README runs unchanged', { time
       `${peer} knows via know('*'.. that peer ${writer} set somekey=somevalue`,
       `${peer} knows via know('*'.. that peer ${writer} set somekey2=somevalue`,
     ])
-  await script.prints((lines) => wanted.every((line) => lines.includes(line)), 20_000)
+  await script.prints((lines) => wanted.every((line) => lines.includes(line)))
   for (const line of wanted) t.ok(script.lines.includes(line), `${line}\nin\n${script.stdout}${script.stderr}`)
   t.equal(new Set(script.lines).size, script.lines.length, 'each once')
 })
 
-t.test('the event bus example of the original README runs unchanged', { timeout: 30_000 }, async (t) => {
+t.test('the event bus example of the original README runs unchanged', async (t) => {
   const { code, first } = await original('events', 2)
   const script = new Script(t, await scriptFile(t, code))
   const wanted = [
@@ -121,11 +121,11 @@ t.test('the event bus example of the original README runs unchanged', { timeout:
     `a received  eventname = eventdata from 127.0.0.1:${first + 1}`,
     `b received reply= undefined  from  127.0.0.1:${first}`,
   ]
-  await script.prints((lines) => wanted.every((line) => lines.includes(line)), 20_000)
+  await script.prints((lines) => wanted.every((line) => lines.includes(line)))
   t.strictSame([...script.lines].sort(), [...wanted].sort(), script.stderr)
 })
 
-t.test('a chat line reaches the others, and those who join later', { timeout: 120_000 }, async (t) => {
+t.test('a chat line reaches the others, and those who join later', async (t) => {
   const newcomer = await Newcomer.create(t)
   await newcomer.bring('examples')
   const port = await freePorts(1)
@@ -150,7 +150,7 @@ t.test('a chat line reaches the others, and those who join later', { timeout: 12
   t.notMatch(anna.output, 'Anna: hello')
 })
 
-t.test('all pages of the counter show one number, and no click is lost', { timeout: 120_000 }, async (t) => {
+t.test('all pages of the counter show one number, and no click is lost', async (t) => {
   const newcomer = await Newcomer.create(t)
   await newcomer.bring('examples')
   const port = await freePorts(2)
@@ -187,7 +187,7 @@ async function shows(page: string, wanted: number): Promise<boolean> {
   return false
 }
 
-t.test('the cron runs each time once while membership is stable', { timeout: 120_000 }, async (t) => {
+t.test('the cron runs each time once while membership is stable', async (t) => {
   const newcomer = await Newcomer.create(t, { EVERY_SECONDS: '0.5', PATIENCE_SECONDS: '60' })
   await newcomer.bring('examples')
   const port = await freePorts(1)
@@ -205,7 +205,7 @@ t.test('the cron runs each time once while membership is stable', { timeout: 120
     return done.filter((time) => time > from)
   }
   const comeTo = async (count: number, among: readonly Running[], from: string): Promise<void> => {
-    await until(() => times(among, from).length >= count, 60_000)
+    await until(() => times(among, from).length >= count)
   }
   await comeTo(3, peers, since)
   const done = times(peers, since)
@@ -315,18 +315,18 @@ function visitorsOn(page: RawClient): string[] {
     .sort()
 }
 
-t.test('the page of visitors names the server of each, and none of a dead one', { timeout: 120_000 }, async (t) => {
+t.test('the page of visitors names the server of each, and none of a dead one', async (t) => {
   const [first, , [one = '', other = '']] = await startTwo(t, 'online.js')
   RawClient.ask(t, one, 'GET /live?name=anna')
   const page = RawClient.ask(t, other, 'GET /live?name=ben')
   await until(() => visitorsOn(page).length === 2)
   t.strictSame(visitorsOn(page), [`anna at ${new URL(one).host}`, `ben at ${new URL(other).host}`])
   first.child.kill('SIGKILL')
-  await until(() => visitorsOn(page).length === 1, 60_000)
+  await until(() => visitorsOn(page).length === 1)
   t.strictSame(visitorsOn(page), [`ben at ${new URL(other).host}`])
 })
 
-t.test('the page of visitors survives bad requests, and drops vanished visitors', { timeout: 120_000 }, async (t) => {
+t.test('the page of visitors survives bad requests, and drops vanished visitors', async (t) => {
   const [, , [url = '']] = await startTwo(t, 'online.js')
   for (const name of ['', '%00', 'a%0Ab', 'x'.repeat(2_000)]) {
     t.equal(await RawClient.ask(t, url, `GET /live?name=${name}`).status(), 400, name.slice(0, 9))
@@ -341,23 +341,19 @@ t.test('the page of visitors survives bad requests, and drops vanished visitors'
   await until(() => visitorsOn(page).length === 1)
 })
 
-t.test(
-  'the death of a server costs each page a few bytes for each of its visitors',
-  { timeout: 120_000 },
-  async (t) => {
-    const [first, , urls] = await startTwo(t, 'online.js')
-    const pages = Array.from({ length: 600 }, (_, i) => RawClient.ask(t, urls[i % 2]!, `GET /live?name=visitor${i}`))
-    const page = pages[1]!
-    await until(() => visitorsOn(page).length === 600, 60_000)
-    const before = page.socket.bytesRead
-    t.ok(before < 600 * 100, `${before} bytes for all arrivals`)
-    first.child.kill('SIGKILL')
-    await until(() => visitorsOn(page).length === 300, 60_000)
-    t.ok(page.socket.bytesRead - before < 300 * 100, `${page.socket.bytesRead - before} bytes for the kill`)
-  },
-)
+t.test('the death of a server costs each page a few bytes for each of its visitors', async (t) => {
+  const [first, , urls] = await startTwo(t, 'online.js')
+  const pages = Array.from({ length: 600 }, (_, i) => RawClient.ask(t, urls[i % 2]!, `GET /live?name=visitor${i}`))
+  const page = pages[1]!
+  await until(() => visitorsOn(page).length === 600)
+  const before = page.socket.bytesRead
+  t.ok(before < 600 * 100, `${before} bytes for all arrivals`)
+  first.child.kill('SIGKILL')
+  await until(() => visitorsOn(page).length === 300)
+  t.ok(page.socket.bytesRead - before < 300 * 100, `${page.socket.bytesRead - before} bytes for the kill`)
+})
 
-t.test('the cache computes a value once for all processes, until it is dropped', { timeout: 120_000 }, async (t) => {
+t.test('the cache computes a value once for all processes, until it is dropped', async (t) => {
   const [first, second, urls] = await startTwo(t, 'cache.js')
   const read = async (): Promise<string[]> => Promise.all(urls.map(async (url) => (await fetch(`${url}tea`)).text()))
   const drop = async (): Promise<Response> => fetch(`${urls[1]}prices`, { method: 'DELETE' })
@@ -377,7 +373,7 @@ t.test('the cache computes a value once for all processes, until it is dropped',
   t.equal(computed(), 3)
 })
 
-t.test('the cache answers 503 for a failure, and finishes requests at a stop', { timeout: 120_000 }, async (t) => {
+t.test('the cache answers 503 for a failure, and finishes requests at a stop', async (t) => {
   const source = exampleSource('cache.js')
     .replaceAll(/'(telepathine.*)'/g, (_, door: 'telepathine') => `'${sourceOf(door)}'`)
     .replace('await sleep(1_000)', `if (product === 'bad') throw new Error('no database')\n$&`)
@@ -462,7 +458,7 @@ t.test('the cache computes nothing again in a deploy, and removes idle values th
   t.equal(computed, 60)
 })
 
-t.test('the cache answers for other keys while thousands wait for a slow one', { timeout: 20_000 }, async (t) => {
+t.test('the cache answers for other keys while thousands wait for a slow one', async (t) => {
   const [, work] = await member(t)
   let finish: (value: string) => void
   const slow = new Promise((resolve) => (finish = resolve))
@@ -475,7 +471,7 @@ t.test('the cache answers for other keys while thousands wait for a slow one', {
   t.strictSame(new Set(await waiting), new Set(['done']))
 })
 
-t.test('the rate limit counts the requests to all processes together', { timeout: 120_000 }, async (t) => {
+t.test('the rate limit counts the requests to all processes together', async (t) => {
   const [, , urls] = await startTwo(t, 'ratelimit.js', ['express', 'express-rate-limit', 'lmdb'])
   const ask = async (i: number): Promise<{ status: number; left: number }> => {
     const { status, headers } = await fetch(urls[i % 2]!)
@@ -485,32 +481,28 @@ t.test('the rate limit counts the requests to all processes together', { timeout
   for (const i of [0, 1]) t.strictSame(await ask(i), { status: 429, left: 0 })
 })
 
-t.test('the services of Nest exchange messages, streams and events', { timeout: 120_000 }, async (t) => {
+t.test('the services of Nest exchange messages, streams and events', async (t) => {
   const packages = ['@nestjs/core', '@nestjs/common', '@nestjs/microservices', 'reflect-metadata', 'rxjs']
   const [first, second] = await startTwo(t, 'nest/service.js', packages)
   t.match(second.output, /^6\n\[ 1, 2, 3 \]\n/)
   t.ok(await first.says((text) => text.includes('has joined')), first.output)
 })
 
-t.test(
-  'the jobs of Nest end before their services close, and the queue closes last',
-  { timeout: 120_000 },
-  async (t) => {
-    const newcomer = await Newcomer.create(t)
-    await newcomer.bring('examples')
-    for (const name of ['@nestjs/core', '@nestjs/common', 'reflect-metadata']) await newcomer.link(name)
-    const port = await freePorts(1)
-    const app = newcomer.start(`exec node examples/nest/jobs.js ${port}`)
-    t.ok(await app.says((text) => text.includes('is up')), app.output)
-    t.equal((await fetch(`http://127.0.0.1:${port}/welcome/ada`, { method: 'POST' })).status, 201)
-    await app.says((text) => text.includes('sending'))
-    app.child.kill('SIGTERM')
-    await app.says((text) => text.includes('the queue is closed'))
-    t.match(app.output, /is up\nsending to ada\nsent to ada\nthe mailer is closed\nthe queue is closed\n$/)
-  },
-)
+t.test('the jobs of Nest end before their services close, and the queue closes last', async (t) => {
+  const newcomer = await Newcomer.create(t)
+  await newcomer.bring('examples')
+  for (const name of ['@nestjs/core', '@nestjs/common', 'reflect-metadata']) await newcomer.link(name)
+  const port = await freePorts(1)
+  const app = newcomer.start(`exec node examples/nest/jobs.js ${port}`)
+  t.ok(await app.says((text) => text.includes('is up')), app.output)
+  t.equal((await fetch(`http://127.0.0.1:${port}/welcome/ada`, { method: 'POST' })).status, 201)
+  await app.says((text) => text.includes('sending'))
+  app.child.kill('SIGTERM')
+  await app.says((text) => text.includes('the queue is closed'))
+  t.match(app.output, /is up\nsending to ada\nsent to ada\nthe mailer is closed\nthe queue is closed\n$/)
+})
 
-t.test('the transport for Nest answers each message as its TCP transport does', { timeout: 120_000 }, async (t) => {
+t.test('the transport for Nest answers each message as its TCP transport does', async (t) => {
   const [peer, work] = await member(t)
   const [tcp] = [await overTCP(t), await serviceOn(t, peer, work)]
   // the first message comes before the peer has started
@@ -549,7 +541,7 @@ t.test('the transport for Nest delivers events as its TCP transport does, and on
   for (const pattern of ['broken', 'made', 'note', 'user:1', 'user:*', 'unknown', 'last']) {
     for (const each of [tcp.client, client]) each.emit(pattern, new Date(0))
   }
-  for (const { log } of [tcp, own, other]) await until(() => log.includes('last'), 5_000)
+  for (const { log } of [tcp, own, other]) await until(() => log.includes('last'))
   for (const { log } of [own, other]) t.strictSame(log.map(String).sort(), tcp.log.map(String).sort())
 
   const latePeer = new Telepathine(0, [peer.name])
@@ -640,7 +632,7 @@ t.test('the server of topics survives bad requests, and drops a client that does
   t.equal(await post('the server goes on'), 204)
 })
 
-t.test('the workers form a cluster, and one that dies is replaced', { timeout: 120_000 }, async (t) => {
+t.test('the workers form a cluster, and one that dies is replaced', async (t) => {
   const port = await freePorts(2)
   const newcomer = await Newcomer.create(t, { WEB_PORT: String(port), PORT: String(port + 1), WORKERS: '3' })
   await newcomer.bring('examples')
@@ -655,7 +647,7 @@ t.test('the workers form a cluster, and one that dies is replaced', { timeout: 1
   process.kill(Number(pid), 'SIGKILL')
   t.ok(await workers.says(isUp(4)), workers.output)
   let answer = ''
-  await until(async () => (answer = await visit()).includes(' of 3, '), 60_000)
+  await until(async () => (answer = await visit()).includes(' of 3, '))
   t.match(answer, /^process \d+ of 3, visit \d+$/m)
   const slow = new RawClient(t, `http://127.0.0.1:${port}/`, 'GET / HTTP/1.1\r\nhost: a\r\n\r\nGET / HTTP/1.1\r\nho')
   t.equal(await slow.status(), 200, 'a client that never finishes its second request does not delay the end')
@@ -663,28 +655,24 @@ t.test('the workers form a cluster, and one that dies is replaced', { timeout: 1
   t.equal(await workers.ended, 0, workers.output)
 })
 
-t.test(
-  'the thumbnail farm makes thumbnails, and reports files that are no pictures',
-  { timeout: 120_000 },
-  async (t) => {
-    const newcomer = await Newcomer.create(t, { PORT: String(await freePorts(1)) })
-    await newcomer.bring('examples')
-    const pictures = join(newcomer.folder, 'examples')
-    const red = { width: 400, height: 300, data: Buffer.from('ff0000ff'.repeat(400 * 300), 'hex') }
-    for (const name of ['a', 'b', 'c']) await writeFile(join(pictures, `${name}.png`), encode(red))
-    await writeFile(join(pictures, 'd.png'), 'no picture')
-    const farm = newcomer.start('node examples/thumbnails/farm.js examples')
-    t.equal(await farm.ended, 0, farm.output)
-    t.match(farm.output, /^4 pictures, \d+ workers/m)
-    t.match(farm.output, /^d\.png: not a PNG$/m)
-    for (const name of ['a', 'b', 'c']) {
-      const { width, height, data } = decode(await readFile(join(pictures, `thumbnails/${name}.png`)))
-      t.strictSame([width, height, data.toString('hex', 0, 8)], [128, 96, 'ff0000ffff0000ff'])
-    }
-  },
-)
+t.test('the thumbnail farm makes thumbnails, and reports files that are no pictures', async (t) => {
+  const newcomer = await Newcomer.create(t, { PORT: String(await freePorts(1)) })
+  await newcomer.bring('examples')
+  const pictures = join(newcomer.folder, 'examples')
+  const red = { width: 400, height: 300, data: Buffer.from('ff0000ff'.repeat(400 * 300), 'hex') }
+  for (const name of ['a', 'b', 'c']) await writeFile(join(pictures, `${name}.png`), encode(red))
+  await writeFile(join(pictures, 'd.png'), 'no picture')
+  const farm = newcomer.start('node examples/thumbnails/farm.js examples')
+  t.equal(await farm.ended, 0, farm.output)
+  t.match(farm.output, /^4 pictures, \d+ workers/m)
+  t.match(farm.output, /^d\.png: not a PNG$/m)
+  for (const name of ['a', 'b', 'c']) {
+    const { width, height, data } = decode(await readFile(join(pictures, `thumbnails/${name}.png`)))
+    t.strictSame([width, height, data.toString('hex', 0, 8)], [128, 96, 'ff0000ffff0000ff'])
+  }
+})
 
-t.test('the workers of a thumbnail farm end with it', { timeout: 120_000 }, async (t) => {
+t.test('the workers of a thumbnail farm end with it', async (t) => {
   const newcomer = await Newcomer.create(t, { PORT: String(await freePorts(1)) })
   await newcomer.bring('examples')
   const farm = newcomer.start('exec node examples/thumbnails/farm.js')
@@ -693,7 +681,7 @@ t.test('the workers of a thumbnail farm end with it', { timeout: 120_000 }, asyn
   t.equal(await farm.ended, null, 'no worker keeps the output open')
 })
 
-t.test('a worker of the farm ends if its farm is gone before it has started', { timeout: 30_000 }, async (t) => {
+t.test('a worker of the farm ends if its farm is gone before it has started', async (t) => {
   const newcomer = await Newcomer.create(t)
   await newcomer.bring('examples')
   const farm = `require('node:child_process').fork('examples/thumbnails/worker.js', { execArgv: [] }); process.exit()`

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
+import { fileMs } from './fixtures/limits.js'
 import { readPage } from './fixtures/markdown.js'
 import { Newcomer } from './fixtures/newcomer.js'
 import { top } from './fixtures/script.js'
@@ -12,35 +13,30 @@ import { top } from './fixtures/script.js'
 const run = promisify(execFile)
 const git = async (...args: string[]): Promise<string> => (await run('git', args, { cwd: top })).stdout.trim()
 
-// an installation of all tools, and a build
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
-t.test(
-  'README.md leads from an empty folder to two peers that share a key, an event and a call',
-  { timeout: 600_000 },
-  async (t) => {
-    const [, , installation, program, start] = readPage('README.md').blocks
-    const parent = await mkdtemp(join(tmpdir(), 'telepathine-readme-'))
-    t.teardown(() => rm(parent, { recursive: true, force: true }))
-    // as a clone, but with the changes that are not committed yet
-    for (const file of (await git('ls-files', '-z', '--cached', '--others', '--exclude-standard')).split('\0')) {
-      if (file !== '' && existsSync(join(top, file))) await cp(join(top, file), join(parent, 'telepathine', file))
-    }
-    const project = join(parent, 'my-app')
-    await mkdir(project)
-    const env = {
-      ...process.env,
-      // Later versions of dependencies must not change the result of this commit.
-      npm_config_before: await git('log', '-1', '--format=%cI'),
-      npm_config_prefer_offline: 'true',
-      npm_config_audit: 'false',
-    }
-    await run('bash', ['-euc', installation!.code], { cwd: project, env })
+t.test('README.md leads from an empty folder to two peers that share a key, an event and a call', async (t) => {
+  const [, , installation, program, start] = readPage('README.md').blocks
+  const parent = await mkdtemp(join(tmpdir(), 'telepathine-readme-'))
+  t.teardown(() => rm(parent, { recursive: true, force: true }))
+  // as a clone, but with the changes that are not committed yet
+  for (const file of (await git('ls-files', '-z', '--cached', '--others', '--exclude-standard')).split('\0')) {
+    if (file !== '' && existsSync(join(top, file))) await cp(join(top, file), join(parent, 'telepathine', file))
+  }
+  const project = join(parent, 'my-app')
+  await mkdir(project)
+  const env = {
+    ...process.env,
+    // Later versions of dependencies must not change the result of this commit.
+    npm_config_before: await git('log', '-1', '--format=%cI'),
+    npm_config_prefer_offline: 'true',
+    npm_config_audit: 'false',
+  }
+  await run('bash', ['-euc', installation!.code], { cwd: project, env })
 
-    process.env['TELEPATHINE_INSTALLED'] = project
-    const newcomer = await Newcomer.create(t)
-    t.match(start!.prints, 'has pid', 'the expected output has the key of the other peer')
-    await newcomer.follow(program!)
-    await newcomer.follow(start!)
-  },
-)
+  process.env['TELEPATHINE_INSTALLED'] = project
+  const newcomer = await Newcomer.create(t)
+  t.match(start!.prints, 'has pid', 'the expected output has the key of the other peer')
+  await newcomer.follow(program!)
+  await newcomer.follow(start!)
+})

@@ -26,7 +26,7 @@ const failed =
     return standing.state === 'failed' && error.test(standing.error ?? '')
   }
 
-t.test('starts and stops an app in the own folders of all peers', { timeout: 60_000 }, async (t) => {
+t.test('starts and stops an app in the own folders of all peers', async (t) => {
   const a = await hosted(t)
   const b = await hosted(t, {}, [a.peer.name])
   const c = await hosted(t, {}, [a.peer.name])
@@ -50,7 +50,7 @@ t.test('starts and stops an app in the own folders of all peers', { timeout: 60_
   t.match(await ask(a.peer, '/apps/zoo/echo', { method: 'POST', json: 'hi' }), { status: 404 })
 })
 
-t.test('signed code reaches all peers, including later ones', { timeout: 60_000 }, async (t) => {
+t.test('signed code reaches all peers, including later ones', async (t) => {
   const source = await tempFolder(t)
   await writeFiles(source, { 'echo.js': echo('1'), 'node_modules/x/index.js': '' })
   const a = await hosted(t, { deployKeys: deployKeys_ })
@@ -71,7 +71,7 @@ t.test('signed code reaches all peers, including later ones', { timeout: 60_000 
   t.match(await ask(b.peer, '/apps/zoo/echo', { method: 'POST', json: 0 }), { json: { tag: '2' } })
 })
 
-t.test('refuses and reports unsigned, changed and old code', { timeout: 60_000 }, async (t) => {
+t.test('refuses and reports unsigned, changed and old code', async (t) => {
   const source = await tempFolder(t)
   await writeFiles(source, { 'echo.js': echo('1') })
   const a = await hosted(t, { deployKeys: deployKeys_ })
@@ -141,7 +141,7 @@ t.test('all peers hear of a refused archive with links or outside paths', async 
   t.equal(a.host.versions('zoo').length, 0)
 })
 
-t.test('an order cannot go back a version or name code of another app', { timeout: 60_000 }, async (t) => {
+t.test('an order cannot go back a version or name code of another app', async (t) => {
   const source = await tempFolder(t)
   const a = await hosted(t, { deployKeys: deployKeys_ })
   await writeFiles(source, { 'echo.js': echo('1') })
@@ -154,7 +154,7 @@ t.test('an order cannot go back a version or name code of another app', { timeou
   await settled([a], 'zoo/echo', a.host.run('zoo/echo', { hash }), ({ state }) => state === 'running')
 })
 
-t.test('ignores invalid orders of other peers', { timeout: 60_000 }, async (t) => {
+t.test('ignores invalid orders of other peers', async (t) => {
   const a = await hosted(t)
   await writeFiles(a.folder, { 'apps/zoo/echo.js': echo('own'), 'secret.js': echo('secret') })
   const at = Date.now()
@@ -179,7 +179,7 @@ t.test('ignores invalid orders of other peers', { timeout: 60_000 }, async (t) =
   t.equal((await ask(a.peer, '/')).text.includes('echo'), false)
 })
 
-t.test('an app runs on the chosen number of peers, and moves when one leaves', { timeout: 60_000 }, async (t) => {
+t.test('an app runs on the chosen number of peers, and moves when one leaves', async (t) => {
   const a = await hosted(t)
   const all = [a, await hosted(t, {}, [a.peer.name]), await hosted(t, {}, [a.peer.name])]
   for (const { folder } of all) await writeFiles(folder, { 'apps/zoo/echo.js': echo('own') })
@@ -200,7 +200,7 @@ t.test('an app runs on the chosen number of peers, and moves when one leaves', {
   t.pass()
 })
 
-t.test('the old version continues if the new one fails to start', { timeout: 60_000 }, async (t) => {
+t.test('the old version continues if the new one fails to start', async (t) => {
   const source = await tempFolder(t)
   await writeFiles(source, { 'echo.js': echo('1') })
   const a = await hosted(t, { deployKeys: deployKeys_ })
@@ -212,7 +212,7 @@ t.test('the old version continues if the new one fails to start', { timeout: 60_
   t.match(await ask(a.peer, '/apps/zoo/echo', { method: 'POST', json: 0 }), { status: 200, json: { tag: '1' } })
 })
 
-t.test('a deployed app survives a restart, and two versions are kept', { timeout: 60_000 }, async (t) => {
+t.test('a deployed app survives a restart, and two versions are kept', async (t) => {
   const source = await tempFolder(t)
   const a = await hosted(t, { deployKeys: deployKeys_ })
   const hashes: string[] = []
@@ -233,7 +233,7 @@ t.test('a deployed app survives a restart, and two versions are kept', { timeout
   t.ok(existsSync(join(data, 'manifests/zoo/3.json')))
 })
 
-t.test('messages without a task become events', { timeout: 60_000 }, async (t) => {
+t.test('messages without a task become events', async (t) => {
   const a = await hosted(t)
   const b = await hosted(t, {}, [a.peer.name])
   await writeFiles(a.folder, { 'apps/zoo/clock.js': 'setInterval(() => process.send({ tick: 1 }), 5)' })
@@ -245,7 +245,7 @@ t.test('messages without a task become events', { timeout: 60_000 }, async (t) =
 const answers = async (peer: Telepathine, app: string) => ask(peer, `/apps/${app}`, { method: 'POST', json: 0 })
 const version = (number: number) => (standing: Standing) => standing.state === 'running' && standing.version === number
 
-t.test('a version that fails on the first peer starts on no other', { timeout: 60_000 }, async (t) => {
+t.test('a version that fails on the first peer starts on no other', async (t) => {
   const source = await tempFolder(t)
   const a = await hosted(t, { deployKeys: deployKeys_ })
   const all = [a]
@@ -292,7 +292,7 @@ const begins = ({ host }: Hosted, name: string): Promise<void> =>
     host.on('output', (_, line) => line === `begins ${name}` && resolve())
   })
 
-t.test('a stopping host accepts no new tasks and ends after the running ones', { timeout: 60_000 }, async (t) => {
+t.test('a stopping host accepts no new tasks and ends after the running ones', async (t) => {
   const a = await hosted(t)
   await writeFiles(a.folder, { 'apps/zoo/patient.js': patient })
   await settled([a], 'zoo/patient', a.host.run('zoo/patient'), ({ state }) => state === 'running')
@@ -311,7 +311,7 @@ t.test('a stopping host accepts no new tasks and ends after the running ones', {
   t.notOk(isAlive(json as number))
 })
 
-t.test('tasks end after the grace time, also if a later call shortens it', { timeout: 60_000 }, async (t) => {
+t.test('tasks end after the grace time, also if a later call shortens it', async (t) => {
   for (const [options, ...graces] of [
     [{ grace: 1 }, undefined],
     [{}, 1],
@@ -331,7 +331,7 @@ t.test('tasks end after the grace time, also if a later call shortens it', { tim
   t.throws(() => new AppHost(peer, { grace: -1 }), { code: 'ERR_OPTION' })
 })
 
-t.test('a stopped app finishes its tasks, even if it is started again', { timeout: 60_000 }, async (t) => {
+t.test('a stopped app finishes its tasks, even if it is started again', async (t) => {
   const a = await hosted(t)
   await writeFiles(a.folder, { 'apps/zoo/patient.js': patient })
   const run = (): Promise<void> =>
@@ -354,7 +354,7 @@ t.test('a stopped app finishes its tasks, even if it is started again', { timeou
   await until(() => !isAlive(json as number))
 })
 
-t.test('orders survive a restart of all peers', { timeout: 60_000 }, async (t) => {
+t.test('orders survive a restart of all peers', async (t) => {
   const source = await tempFolder(t)
   await writeFiles(source, { 'echo.js': echo('1') })
   const folders = [await tempFolder(t), await tempFolder(t)] as const
@@ -381,7 +381,7 @@ t.test('orders survive a restart of all peers', { timeout: 60_000 }, async (t) =
   t.equal(c.host.app('zoo/echo')?.want.run, false)
 })
 
-t.test('a later order wins, even if an older one arrives last', { timeout: 60_000 }, async (t) => {
+t.test('a later order wins, even if an older one arrives last', async (t) => {
   const a = await hosted(t)
   const b = await hosted(t, {}, [a.peer.name])
   await writeFiles(a.folder, { 'apps/zoo/echo.js': echo('own') })
@@ -397,7 +397,7 @@ t.test('a later order wins, even if an older one arrives last', { timeout: 60_00
   t.match(a.host.app('zoo/echo'), { want: { order, run: true }, peers: { [a.peer.name]: { state: 'running' } } })
 })
 
-t.test('reports an app beyond maxApps, and starts it after another has stopped', { timeout: 60_000 }, async (t) => {
+t.test('reports an app beyond maxApps, and starts it after another has stopped', async (t) => {
   const a = await hosted(t, { maxApps: 1 })
   await writeFiles(a.folder, { 'apps/zoo/echo.js': echo('own'), 'apps/zoo/other.js': echo('other') })
   await settled([a], 'zoo/echo', a.host.run('zoo/echo'), ({ state }) => state === 'running')
@@ -409,7 +409,7 @@ t.test('reports an app beyond maxApps, and starts it after another has stopped',
   await settled([a], 'zoo/other', a.host.run('zoo/other'), ({ state }) => state === 'running')
 })
 
-t.test('removes files that no version needs', { timeout: 60_000 }, async (t) => {
+t.test('removes files that no version needs', async (t) => {
   const source = await tempFolder(t)
   const a = await hosted(t, { deployKeys: deployKeys_ })
   const trees = async () => (await readdir(join(a.folder, 'data/trees'))).length - 1
@@ -432,7 +432,7 @@ t.test('removes files that no version needs', { timeout: 60_000 }, async (t) => 
   t.equal((await readdir(join(a.folder, 'data/archives'))).length, 2)
 })
 
-t.test('publishes each change of state, and counts failures', { timeout: 60_000 }, async (t) => {
+t.test('publishes each change of state, and counts failures', async (t) => {
   const a = await hosted(t)
   const told: string[] = []
   t.teardown(

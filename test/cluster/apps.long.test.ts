@@ -9,15 +9,15 @@ import { tempFolder } from '../apps/fixtures/archive.js'
 import { writeFiles } from '../apps/fixtures/hosts.js'
 import { deployKeys } from '../apps/fixtures/keys.js'
 import { isAlive } from '../cli/fixtures/demo.js'
-import { freePorts, top } from '../fixtures/script.js'
+import { fileMs } from '../fixtures/limits.js'
+import { freePorts, top, transpiled } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { ask, follow } from '../http/fixtures/ask.js'
 
 const sentence = 'The First World War was to be the war to end all wars.'
 const counter = 'apps/wordcount/counter'
 
-// some fifteen processes start, one after the other where that is the point
-t.setTimeout(390_000)
+t.setTimeout(fileMs)
 
 /** A command that runs in a folder. */
 class Command {
@@ -28,8 +28,7 @@ class Command {
   #told: () => void = () => undefined
 
   constructor(t: Test, folder: string, args: readonly string[], env: NodeJS.ProcessEnv = {}) {
-    const loader = join(top, 'node_modules/tsx/dist/esm/index.mjs')
-    const command = ['--import', loader, join(top, 'lib/cli/main.ts'), ...args]
+    const command = [...transpiled, join(top, 'lib/cli/main.ts'), ...args]
     const options = { cwd: folder, env: { ...process.env, ...env } }
     this.child = spawn(process.execPath, command, { ...options, stdio: ['ignore', 'pipe', 'pipe'] })
     this.child.stdout.setEncoding('utf8').on('data', (text: string) => this.#take((this.stdout += text)))
@@ -67,7 +66,7 @@ async function peerIn(t: Test, folder: string, port: number, ...seeds: number[])
   return new Command(t, folder, ['peer', `:${port}`, ...addresses, ...options])
 }
 
-t.test('three peers, an app from a fourth folder, and all that may happen to it', { timeout: 240_000 }, async (t) => {
+t.test('three peers, an app from a fourth folder, and all that may happen to it', async (t) => {
   const top_ = await tempFolder(t)
   const at = (folder: string) => join(top_, folder)
   const keys = deployKeys()
@@ -146,48 +145,42 @@ t.test('three peers, an app from a fourth folder, and all that may happen to it'
   t.strictSame(await Promise.all([...peers, newcomer].map((peer) => peer.ended)), [0, 0, 0, 0])
 })
 
-t.test(
-  'a killed worker loses its tasks, or others do them; none outlives its peer',
-  { timeout: 120_000 },
-  async (t) => {
-    const top_ = await tempFolder(t)
-    await writeFiles(top_, {
-      'public.pem': deployKeys().publicKey,
-      'one/apps/zoo/slow.js': await readFile(join(top, 'test/apps/fixtures/apps/zoo/echo.js')),
-      'two/apps/zoo/slow.js': await readFile(join(top, 'test/apps/fixtures/apps/zoo/echo.js')),
-    })
-    const port = await freePorts(2)
-    const [one, two] = [await peerIn(t, join(top_, 'one'), port), await peerIn(t, join(top_, 'two'), port + 1, port)]
-    await two.prints(/is there/)
-    const start = await run(t, top_, 'start', `:${port}`, 'apps/zoo/slow')
-    t.match(start, { code: 0, stdout: /runs on 2 of 2 peers/ })
-    const slow = (headers: Readonly<Record<string, string>>, json: object) =>
-      ask({ port }, '/apps/zoo/slow', { method: 'POST', json, headers })
-    const here = { 'x-telepathine-target': `127.0.0.1:${port}` }
-    const { pid } = (await slow(here, {})).json as { pid: number }
-    const lost = slow(here, { never: true })
-    await slow(here, {})
-    process.kill(pid, 'SIGKILL')
-    t.match(await lost, { status: 502, json: { error: { code: 'ERR_PEER_LOST', maybeExecuted: true } } })
+t.test('a killed worker loses its tasks, or others do them; none outlives its peer', async (t) => {
+  const top_ = await tempFolder(t)
+  await writeFiles(top_, {
+    'public.pem': deployKeys().publicKey,
+    'one/apps/zoo/slow.js': await readFile(join(top, 'test/apps/fixtures/apps/zoo/echo.js')),
+    'two/apps/zoo/slow.js': await readFile(join(top, 'test/apps/fixtures/apps/zoo/echo.js')),
+  })
+  const port = await freePorts(2)
+  const [one, two] = [await peerIn(t, join(top_, 'one'), port), await peerIn(t, join(top_, 'two'), port + 1, port)]
+  await two.prints(/is there/)
+  const start = await run(t, top_, 'start', `:${port}`, 'apps/zoo/slow')
+  t.match(start, { code: 0, stdout: /runs on 2 of 2 peers/ })
+  const slow = (headers: Readonly<Record<string, string>>, json: object) =>
+    ask({ port }, '/apps/zoo/slow', { method: 'POST', json, headers })
+  const here = { 'x-telepathine-target': `127.0.0.1:${port}` }
+  const { pid } = (await slow(here, {})).json as { pid: number }
+  const lost = slow(here, { never: true })
+  await slow(here, {})
+  process.kill(pid, 'SIGKILL')
+  t.match(await lost, { status: 502, json: { error: { code: 'ERR_PEER_LOST', maybeExecuted: true } } })
 
-    const tasks = Array.from({ length: 20 }, async (_, n) =>
-      slow({ 'x-telepathine-idempotent': 'true' }, { n, ms: 300 }),
-    )
-    const again = (await slow(here, {})).json as { pid: number }
-    process.kill(again.pid, 'SIGKILL')
-    const answers = await Promise.all(tasks)
-    t.strictSame(
-      answers.map(({ status, json }) => [status, (json as { n: number }).n]),
-      tasks.map((_, n) => [200, n]),
-    )
+  const tasks = Array.from({ length: 20 }, async (_, n) => slow({ 'x-telepathine-idempotent': 'true' }, { n, ms: 300 }))
+  const again = (await slow(here, {})).json as { pid: number }
+  process.kill(again.pid, 'SIGKILL')
+  const answers = await Promise.all(tasks)
+  t.strictSame(
+    answers.map(({ status, json }) => [status, (json as { n: number }).n]),
+    tasks.map((_, n) => [200, n]),
+  )
 
-    const last = (await slow(here, {})).json as { pid: number }
-    one.child.kill('SIGKILL')
-    await one.ended
-    await gone(last.pid)
-    t.pass('its worker ends when the peer is killed')
-  },
-)
+  const last = (await slow(here, {})).json as { pid: number }
+  one.child.kill('SIGKILL')
+  await one.ended
+  await gone(last.pid)
+  t.pass('its worker ends when the peer is killed')
+})
 
 t.test('a large app: refusals come through, what is there is not sent again, and back', async (t) => {
   const top_ = await tempFolder(t)
@@ -218,7 +211,7 @@ t.test('a large app: refusals come through, what is there is not sent again, and
   const again = ['start', `:${port}`, 'apps/big/w', '--sign', 'private.pem']
   const interrupted = new Command(t, top_, again, { TMPDIR: top_ })
   const copies = async () => (await readdir(top_)).filter((name) => name.startsWith('telepathine-app-'))
-  await until(async () => (await copies()).length > 0, 60_000)
+  await until(async () => (await copies()).length > 0)
   interrupted.child.kill('SIGINT')
   t.equal(await interrupted.ended, 1)
   t.equal(interrupted.stderr, 'telepathine: interrupted\n')
@@ -227,7 +220,7 @@ t.test('a large app: refusals come through, what is there is not sent again, and
   t.match({ code: await sent.ended, stdout: sent.stdout }, { code: 0, stdout: '1\n' }, 'more than is sent unasked')
 })
 
-t.test('a log can be followed through any peer', { timeout: 120_000 }, async (t) => {
+t.test('a log can be followed through any peer', async (t) => {
   const top_ = await tempFolder(t)
   await writeFiles(top_, { 'public.pem': deployKeys().publicKey })
   await cp(join(top, 'simulation/apps/tail'), join(top_, 'one/apps/tail'), { recursive: true })
@@ -246,5 +239,5 @@ t.test('a log can be followed through any peer', { timeout: 120_000 }, async (t)
 
 /** Resolves once a process is no more. */
 async function gone(pid: number): Promise<void> {
-  await until(() => !isAlive(pid), 60_000)
+  await until(() => !isAlive(pid))
 }

@@ -14,6 +14,7 @@ import { tempFolder } from '../apps/fixtures/archive.js'
 import { writeFiles } from '../apps/fixtures/hosts.js'
 import { deployKeys } from '../apps/fixtures/keys.js'
 import { isAlive } from '../cli/fixtures/demo.js'
+import { waitMs } from '../fixtures/limits.js'
 import { presentPackage } from '../fixtures/release.js'
 import { childEnv, freePorts, Script } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
@@ -21,7 +22,6 @@ import { until } from '../fixtures/until.js'
 const seed = Number(process.env['APPS_SEED'] ?? 1)
 const steps = Number(process.env['APPS_STEPS'] ?? 11)
 const service = 'apps/zoo/w'
-const waitMs = 60_000
 const chunkCount = 4
 
 t.setTimeout(120_000 + steps * 30_000)
@@ -114,7 +114,7 @@ t.test(`every task is answered rightly or its loss is reported, with seed ${seed
       queueURL,
     ]
     const script = new Script(t, main, ['peer', `:${port}`, caller.name, ...options], {}, [], [])
-    if (!(await script.prints((lines) => lines.length > 0, waitMs))) throw new Error(script.stderr)
+    if (!(await script.prints((lines) => lines.length > 0))) throw new Error(script.stderr)
     return { port, script }
   }
   const peers = await Promise.all([0, 1, 2].map(async () => startPeer(await freePorts(1))))
@@ -152,7 +152,7 @@ t.test(`every task is answered rightly or its loss is reported, with seed ${seed
       const answer = await work.request<Answer>(service, { id: -1, ms: 0 }, options).catch(() => undefined)
       return answer?.tag === good.at(-1)
     }
-    for (const { port } of peers) await until(() => runs(port), waitMs)
+    for (const { port } of peers) await until(() => runs(port))
   }
 
   /** Processes of peers and apps that the test has killed. */

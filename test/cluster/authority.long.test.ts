@@ -4,12 +4,13 @@ import { systemClock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
 import { trialHandshake } from '../../lib/net/auth/trial-handshake.js'
 import { authority, certificate, dayMs, type Issued, noOpenssl } from '../fixtures/issuer.js'
+import { fileMs } from '../fixtures/limits.js'
 import { besideReleases, releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { warningsOf } from '../fixtures/warnings.js'
 
-t.setTimeout(300_000)
-const options = { skip: noOpenssl, timeout: 90_000 }
+t.setTimeout(fileMs)
+const options = { skip: noOpenssl }
 
 /** The option `tls` before a change of the authority, and after each of its three steps. */
 function rotation(): Record<'old' | 'trusting' | 'switched' | 'next', Issued> {

@@ -78,7 +78,7 @@ t.test('after five changed lines, browsers see the messages of both processes', 
   await until(async () => {
     await write(one, 'try')
     return (await other.locator('li').count()) > 0
-  }, 60_000)
+  })
   const texts = ['hello', 'is anyone here?', 'yes']
   for (const [i, text] of texts.entries()) {
     await write(i % 2 === 0 ? one : other, text)

@@ -3,12 +3,13 @@ import type { Page } from 'playwright-core'
 import { io } from 'socket.io-client'
 import t from 'tap'
 import { openBrowser } from '../dashboard/fixtures/browser.js'
+import { fileMs } from '../fixtures/limits.js'
 import { Newcomer, type Running } from '../fixtures/newcomer.js'
 import { RawClient } from '../fixtures/raw-client.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 const browser = await openBrowser()
 t.teardown(() => browser.close())
 const newcomer = await Newcomer.create(t)

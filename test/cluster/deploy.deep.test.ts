@@ -1,7 +1,6 @@
 import t from 'tap'
+import { fileMs } from '../fixtures/limits.js'
 import { deploy } from './fixtures/deploy.js'
 
-t.setTimeout(900_000)
-t.test('three web processes are replaced 30 times with the times of the guide', { timeout: 900_000 }, (t) =>
-  deploy(t, 30, 5_000),
-)
+t.setTimeout(fileMs)
+t.test('three web processes are replaced 30 times with the times of the guide', (t) => deploy(t, 30, 5_000))

@@ -1,5 +1,6 @@
 import t from 'tap'
+import { fileMs } from '../fixtures/limits.js'
 import { deploy } from './fixtures/deploy.js'
 
-t.setTimeout(180_000)
+t.setTimeout(fileMs)
 t.test('three web processes are replaced under load, and nothing is lost or reported', (t) => deploy(t, 3, 2_000))

@@ -4,11 +4,12 @@ import t, { type Test } from 'tap'
 import * as entities from '../../lib/entities/index.js'
 import * as core from '../../lib/index.js'
 import * as work from '../../lib/work/index.js'
+import { fileMs } from '../fixtures/limits.js'
 import { releasedPackage, releases } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 const present = { ...core, ...work, ...entities }
 const folder = join(await releasedPackage(releases.find(({ version }) => version === '1.2.0')!.commit), 'dist/lib')
@@ -42,10 +43,7 @@ async function upgradeAndReturn(t: Test, url?: string): Promise<void> {
   await addAll(old)
   await Promise.all(keys.map((key) => old.counters.get(key).keep(true)))
   const next = await start(t, present, url, [old.name])
-  await until(
-    () => next.counters.stats.open > 0 && next.counters.stats.open + old.counters.stats.open === keys.length,
-    30_000,
-  )
+  await until(() => next.counters.stats.open > 0 && next.counters.stats.open + old.counters.stats.open === keys.length)
   await addAll(old, next)
   const reads = await Promise.allSettled(keys.map((key) => next.counters.read(key)))
   const answers = reads.map((read) =>
@@ -53,14 +51,14 @@ async function upgradeAndReturn(t: Test, url?: string): Promise<void> {
   )
   t.strictSame(new Set(answers), new Set([rounds, true]), 'an old owner cannot read for an operator, and says so')
   await old.stop()
-  await until(() => next.counters.stats.open === keys.length, 30_000)
+  await until(() => next.counters.stats.open === keys.length)
   t.strictSame((await next.counters.keys()).keys.toSorted(), keys.toSorted())
   await addAll(next)
   const back = await start(t, released, url, [next.name])
-  await until(() => back.counters.stats.open > 0, 30_000)
+  await until(() => back.counters.stats.open > 0)
   await addAll(next, back)
   await next.stop()
-  await until(() => back.counters.stats.open === keys.length, 30_000)
+  await until(() => back.counters.stats.open === keys.length)
   await addAll(back)
 }
 

@@ -1,8 +1,9 @@
 import t from 'tap'
+import { fileMs } from '../fixtures/limits.js'
 import { noPostgres } from '../queue/fixtures/postgres.js'
 import { replaceJoinAndKill } from './fixtures/entities/story.js'
 
-t.setTimeout(1_000_000)
+t.setTimeout(fileMs)
 t.jobs = 2
 
 for (const engine of ['folder', 'PostgreSQL'] as const) {

@@ -1,9 +1,10 @@
 /** Entities in real processes. `entities.deep.test.ts` has eight hosts. */
 import t from 'tap'
+import { fileMs } from '../fixtures/limits.js'
 import { noPostgres } from '../queue/fixtures/postgres.js'
 import { replaceJoinAndKill } from './fixtures/entities/story.js'
 
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 t.jobs = 2
 
 for (const engine of ['folder', 'PostgreSQL'] as const) {

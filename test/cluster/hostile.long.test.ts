@@ -26,7 +26,7 @@ const random = seededRandom(Number(process.env['FC_SEED'] ?? 1))
 
 async function victimOf(t: Test, key: string, ...seeds: string[]) {
   const script = new Script(t, 'test/cluster/fixtures/victim.ts', [key, '127.0.0.1', ...seeds])
-  if (!(await script.prints((lines) => lines.length > 0, 20_000))) throw new Error(script.stderr)
+  if (!(await script.prints((lines) => lines.length > 0))) throw new Error(script.stderr)
   const health = (): Health => JSON.parse(script.lines.at(-1)!) as Health
   return { script, health, port: Number(health().name.split(':')[1]) }
 }
@@ -105,7 +105,7 @@ async function attack(t: Test, port: number, relay: Relay, name: string): Promis
     for (const socket of slow) socket.write(drip.subarray(i, i + 1))
     await new Promise((resolve) => setImmediate(resolve))
   }
-  await until(() => idle.filter((socket) => socket.destroyed).length >= 700, 30_000)
+  await until(() => idle.filter((socket) => socket.destroyed).length >= 700)
   await new Promise<void>((resolve) => udp.close(resolve))
 }
 
@@ -113,7 +113,7 @@ for (const [title, key] of [
   ['with a network key', network],
   ['without one', ''],
 ] as const) {
-  t.test(`a peer ${title} stands what strangers throw at it, and serves its own`, { timeout: 120_000 }, async (t) => {
+  t.test(`a peer ${title} stands what strangers throw at it, and serves its own`, async (t) => {
     const options = key === '' ? {} : { network: key }
     const { script, health, port } = await victimOf(t, key)
     const bystander = await victimOf(t, key, health().name)
@@ -122,7 +122,7 @@ for (const [title, key] of [
     await attack(t, port, relay, before.name)
 
     const told = script.lines.length
-    await script.prints((lines) => lines.length > told + 3, 10_000)
+    await script.prints((lines) => lines.length > told + 3)
     const after = health()
     t.equal(script.child.exitCode, null, 'it is up')
     t.ok(after.rejections > 1_000, `${after.rejections} rejected`)
@@ -136,7 +136,7 @@ for (const [title, key] of [
     t.teardown(() => neighbour.stop())
     await neighbour.start().ready()
     const talked = script.lines.length
-    t.ok(await script.prints((lines) => lines.slice(talked).some((line) => line.includes(neighbour.name)), 20_000))
+    t.ok(await script.prints((lines) => lines.slice(talked).some((line) => line.includes(neighbour.name))))
     t.strictSame(
       neighbour.livePeers().filter((peer) => peer === before.name),
       [before.name],

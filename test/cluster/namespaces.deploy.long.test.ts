@@ -12,7 +12,6 @@ import type { Order, Outcome } from './fixtures/platform.js'
 
 const service = 'my-app.internal'
 const env = { SEEDS: `${service}:9000`, NETWORK_KEY: 'the key of this test', HTTP_TOKEN: 'token-of-the-tests' }
-const patienceMs = 90_000
 
 const folder = t.testdir()
 const code = readPage('docs/machines.md').blocks.find((block) => block.code.startsWith('// server.js'))?.code ?? ''
@@ -30,7 +29,7 @@ async function deployment(t: Test, count: number, family: 4 | 6) {
   const order = async (given: Order): Promise<Outcome> => {
     const index = orders++
     platform.child.stdin?.write(`${JSON.stringify(given)}\n`)
-    await platform.prints((lines) => lines.length > index && platform.stdout.endsWith('\n'), patienceMs)
+    await platform.prints((lines) => lines.length > index && platform.stdout.endsWith('\n'))
     return JSON.parse(platform.lines[index] ?? platform.stderr) as Outcome
   }
   const nameOf = (host: number): string => formatAddress(hosts.addressOf(host), 9_000)
@@ -56,16 +55,16 @@ async function deployment(t: Test, count: number, family: 4 | 6) {
     list,
     start: (host: number): Script => hosts.runWith(env, host, server),
     answers: (host: number, path: string, status: number): Promise<void> =>
-      until(async () => (await ask(host, path)).status === status, patienceMs),
+      until(async () => (await ask(host, path)).status === status),
     /** Waits until each of these hosts sees exactly them as alive. */
     async unite(numbers: readonly number[]): Promise<void> {
       const names = numbers.map(nameOf).sort().join()
-      for (const host of numbers) await until(async () => (await peersOf(host, 'alive')).join() === names, patienceMs)
+      for (const host of numbers) await until(async () => (await peersOf(host, 'alive')).join() === names)
     },
   }
 }
 
-t.test('eight processes with IPv6 alone start at once, and are all replaced', { timeout: 280_000 }, async (t) => {
+t.test('eight processes with IPv6 alone start at once, and are all replaced', async (t) => {
   const cluster = await deployment(t, 16, 6)
   if (cluster === undefined) return
   const old = [1, 2, 3, 4, 5, 6, 7, 8]
@@ -94,7 +93,7 @@ t.test('eight processes with IPv6 alone start at once, and are all replaced', { 
   t.strictSame([...processes.values()].map(({ stderr }) => stderr).filter(Boolean), [], 'no process has complained')
 })
 
-t.test('processes with IPv4 alone wait until the name lists one of them', { timeout: 200_000 }, async (t) => {
+t.test('processes with IPv4 alone wait until the name lists one of them', async (t) => {
   const cluster = await deployment(t, 2, 4)
   if (cluster === undefined) return
   const probe = join(folder, 'interfaces.mjs')
@@ -105,7 +104,7 @@ t.test('processes with IPv4 alone wait until the name lists one of them', { time
   const [first, second] = [cluster.start(1), cluster.start(2)]
   const queriesOf = (host: number): number =>
     cluster.platform.stderr.split(`from ${cluster.hosts.addressOf(host)}.`).length - 1
-  await until(() => queriesOf(1) > 2 && queriesOf(2) > 2, patienceMs)
+  await until(() => queriesOf(1) > 2 && queriesOf(2) > 2)
   t.strictSame([...first.lines, ...second.lines], [], 'they do not guess')
   await cluster.list([1])
   await t.resolves(cluster.unite([1, 2]), 'they form one cluster')

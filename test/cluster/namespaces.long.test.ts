@@ -5,17 +5,17 @@ import type { Script } from '../fixtures/script.js'
 import { Hosts } from './fixtures/hosts.js'
 import type { Report } from './fixtures/resident.js'
 
-/** Whether a peer prints a report like that, from now on and within a minute. */
+/** Whether a peer prints a report like that, from now on. */
 function reports(peer: Script, isSo: (report: Report) => boolean): Promise<boolean> {
   const from = peer.lines.length
-  return peer.prints((lines) => lines.slice(from).some((line) => isSo(JSON.parse(line) as Report)), 60_000)
+  return peer.prints((lines) => lines.slice(from).some((line) => isSo(JSON.parse(line) as Report)))
 }
 
 function sees(peer: Script, count: number): Promise<boolean> {
   return reports(peer, ({ live }) => live.length === count)
 }
 
-t.test('peers on machines of their own', { timeout: 300_000 }, async (t) => {
+t.test('peers on machines of their own', async (t) => {
   const hosts = Hosts.open(t, 4)
   if (typeof hosts === 'string') {
     t.pass('skipped', { skip: `LEFT OUT: ${hosts}` })

@@ -7,7 +7,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { NCAgent } from '../../lib/netcluster/index.js'
-import { top } from '../fixtures/script.js'
+import { top, transpiled } from '../fixtures/script.js'
 import { TestAgent, socketFolder } from '../netcluster/fixtures/channels.js'
 import { until } from '../fixtures/until.js'
 
@@ -42,7 +42,7 @@ async function machine(t: Test, name: string, config: object): Promise<Map<strin
   const channels = { control: {}, A: { propagatetonet: true }, B: {} }
   const path = join(socketdir, 'config.json')
   await writeFile(path, JSON.stringify({ socketdir, dumpnet: false, channels, ...config }))
-  const node = [process.execPath, '--import', 'tsx', 'lib/cli/main.ts', 'ncserver', path]
+  const node = [process.execPath, ...transpiled, 'lib/cli/main.ts', 'ncserver', path]
   const server = spawn('ip', ['netns', 'exec', name, ...node], { cwd: top, stdio: ['ignore', 'pipe', 'inherit'] })
   const ended = new Promise((resolve) => server.once('close', resolve))
   t.teardown(async () => {
@@ -62,36 +62,32 @@ async function machine(t: Test, name: string, config: object): Promise<Map<strin
   return ears
 }
 
-t.test(
-  'servers of two machines find each other by multicast, and forward messages by their rules',
-  { timeout: 50_000 },
-  async (t) => {
-    const refusal = wire(t)
-    if (refusal !== undefined) {
-      t.pass('skipped', { skip: `no network namespaces here: ${refusal}` })
-      return
-    }
-    for (const name of names) await until(() => ip('-n', name, 'link', 'show', name).includes('state UP'))
-    const [one, two] = await Promise.all(names.map((name) => machine(t, name, {})))
-    const [from, to] = [one!.get('A')!, two!.get('A')!]
-    await until(() => {
-      from.agent.emit('ping')
-      return to.packets.some(({ event }) => event === 'ping')
-    })
-    one!.get('B')!.agent.emit('never')
-    for (let i = 0; i < 1_000; i++) from.agent.emit('n', i)
-    from.agent.emit('end')
-    await to.before('end')
-    const heard = to.packets.filter(({ event }) => event === 'n').map(({ data }) => data)
-    t.strictSame(
-      heard,
-      Array.from({ length: 1_000 }, (_, i) => i),
-      'each once, in order',
-    )
-    to.agent.emit('back')
-    await from.before('back')
-    t.strictSame(two!.get('B')!.packets, [])
-    t.strictSame(two!.get('control')!.packets, [])
-    t.equal(from.packets.filter(({ event }) => event === 'end').length, 1, 'its own, in memory; nothing came back')
-  },
-)
+t.test('servers of two machines find each other by multicast, and forward messages by their rules', async (t) => {
+  const refusal = wire(t)
+  if (refusal !== undefined) {
+    t.pass('skipped', { skip: `no network namespaces here: ${refusal}` })
+    return
+  }
+  for (const name of names) await until(() => ip('-n', name, 'link', 'show', name).includes('state UP'))
+  const [one, two] = await Promise.all(names.map((name) => machine(t, name, {})))
+  const [from, to] = [one!.get('A')!, two!.get('A')!]
+  await until(() => {
+    from.agent.emit('ping')
+    return to.packets.some(({ event }) => event === 'ping')
+  })
+  one!.get('B')!.agent.emit('never')
+  for (let i = 0; i < 1_000; i++) from.agent.emit('n', i)
+  from.agent.emit('end')
+  await to.before('end')
+  const heard = to.packets.filter(({ event }) => event === 'n').map(({ data }) => data)
+  t.strictSame(
+    heard,
+    Array.from({ length: 1_000 }, (_, i) => i),
+    'each once, in order',
+  )
+  to.agent.emit('back')
+  await from.before('back')
+  t.strictSame(two!.get('B')!.packets, [])
+  t.strictSame(two!.get('control')!.packets, [])
+  t.equal(from.packets.filter(({ event }) => event === 'end').length, 1, 'its own, in memory; nothing came back')
+})

@@ -4,12 +4,13 @@ import pg from 'pg'
 import t from 'tap'
 import * as presentCore from '../../lib/index.js'
 import * as presentWork from '../../lib/work/index.js'
+import { fileMs } from '../fixtures/limits.js'
 import { releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { noPostgres, postgres, sql } from '../queue/fixtures/postgres.js'
 import { firstWithPostgres, firstWithStores } from '../queue/postgres/fixtures/engines.js'
 
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
 type Release = Pick<typeof presentCore, 'Telepathine'> & Pick<typeof presentWork, 'Dispatcher' | 'openQueue'>
 
@@ -81,7 +82,7 @@ for (const { title, old, first } of cases) {
     }
     const someRounds = (): Promise<void> => {
       const goal = rounds + 30
-      return until(() => rounds >= goal, 120_000)
+      return until(() => rounds >= goal)
     }
 
     const stops = await Promise.all([old, old, old, old].map(start))

@@ -1,11 +1,12 @@
 import t from 'tap'
+import { fileMs } from '../fixtures/limits.js'
 import { chaos } from '../queue/fixtures/chaos.js'
 import { noPgbouncer } from '../queue/fixtures/postgres.js'
 import { faultsOf, runRounds } from '../queue/fixtures/rounds.js'
 
-t.setTimeout(900_000)
+t.setTimeout(fileMs)
 t.jobs = 2
-const options = { skip: noPgbouncer ?? false, timeout: 600_000 }
+const options = { skip: noPgbouncer ?? false }
 
 for (const engine of ['postgres', 'pgbouncer', 'distant'] as const) {
   t.test(`${engine}: each job has one outcome, though workers die and servers restart`, options, async (t) => {

@@ -2,14 +2,15 @@
 import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
+import { fileMs } from '../fixtures/limits.js'
 import { until } from '../fixtures/until.js'
 import { chaos } from '../queue/fixtures/chaos.js'
 import { noPostgres, postgres, sql } from '../queue/fixtures/postgres.js'
 import { runRounds } from '../queue/fixtures/rounds.js'
 
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 t.jobs = 2
-const options = { skip: noPostgres ?? false, timeout: 300_000 }
+const options = { skip: noPostgres ?? false }
 
 t.test('each job has one outcome, though workers die and the database restarts', options, async (t) => {
   for await (const { stored, violations } of chaos('postgres', 1, 1)) {
@@ -91,9 +92,9 @@ t.test('the tables lose all rows of finished work once keep has passed', options
   t.ok((await rowsIn(server.url)) > restMax)
   // Rows go while the work goes on: twenty rounds leave 2,000 outcomes.
   const load = async (): Promise<boolean> => (await round(), (await rowsIn(server.url)) < (count - before) * 100)
-  await t.resolves(until(load, 120_000), 'under load')
+  await t.resolves(until(load), 'under load')
   await t.resolves(
-    until(async () => (await rowsIn(server.url)) <= restMax, 120_000),
+    until(async () => (await rowsIn(server.url)) <= restMax),
     'at rest',
   )
 })

@@ -2,6 +2,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { fileMs } from '../fixtures/limits.js'
 import { readPage } from '../fixtures/markdown.js'
 import { guideConfig, runProxy, without } from '../fixtures/proxy.js'
 import { freePorts, Script, sourceOf } from '../fixtures/script.js'
@@ -12,9 +13,8 @@ const deploys = 10
 const visitors = 8
 /** The system resets a connection that arrives just as the port closes; see docs/stopping.md. */
 const resetsMax = 5
-const patienceMs = 90_000
 
-t.setTimeout(900_000)
+t.setTimeout(fileMs)
 
 /** Writes the guide's program with another queue. It also prints the id of each POST that it begins. */
 function serviceFile(t: Test, url: string): string {
@@ -77,7 +77,7 @@ class Load {
   }
 }
 
-const needs = { timeout: 900_000, ...without('nginx'), ...(noPostgres !== undefined && { skip: noPostgres }) }
+const needs = { ...without('nginx'), ...(noPostgres !== undefined && { skip: noPostgres }) }
 
 t.test('the service goes through deploys and a restart of its database', needs, async (t) => {
   const database = await postgres()
@@ -88,7 +88,7 @@ t.test('the service goes through deploys and a restart of its database', needs, 
   const start = async (i: number): Promise<Script> => {
     const script = new Script(t, file, [String(ports[i]), `:${ports[1 - i]}`])
     all.push(script)
-    if (await script.prints(() => script.stdout.includes(' is up'), patienceMs)) return script
+    if (await script.prints(() => script.stdout.includes(' is up'))) return script
     throw new Error(`the service did not start: ${script.stderr}`)
   }
   const running = [await start(0), await start(1)]
@@ -100,10 +100,10 @@ t.test('the service goes through deploys and a restart of its database', needs, 
     for (const script of all) script.stdout = ''
     const load = new Load(port)
     try {
-      await until(() => load.reports > 0, patienceMs)
+      await until(() => load.reports > 0)
       await step()
       const { reports } = load
-      await until(() => load.reports > reports + visitors / 4, patienceMs)
+      await until(() => load.reports > reports + visitors / 4)
     } finally {
       await load.end()
     }

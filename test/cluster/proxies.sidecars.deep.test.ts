@@ -3,11 +3,12 @@ import { once } from 'node:events'
 import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher } from '../../lib/work/index.js'
+import { fileMs } from '../fixtures/limits.js'
 import { runProxy, without } from '../fixtures/proxy.js'
 import { freePorts, Script, scriptFile, sourceOf } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 const count = 5
 const indexes = Array.from({ length: count }, (_, i) => i)
@@ -54,7 +55,7 @@ await t.test('peers behind sidecars', without('haproxy'), async (t) => {
   )
   const worker = new Script(t, file)
   const isWhole = () => peers.every((peer) => peer.livePeers().length === count - 1)
-  await until(isWhole, 60_000)
+  await until(isWhole)
   const beginCall = async () => {
     const begun = worker.lines.length + 1
     await work[0]!.waitFor('render')
@@ -75,7 +76,7 @@ await t.test('peers behind sidecars', without('haproxy'), async (t) => {
       await until(() => peers[3]!.livePeers().length === 0)
       sidecars[3] = await runSidecar(3)
       // A call that fails rejects the wait.
-      await until(() => work[1]!.request('ping', null, { target: nameOf(2) }).then(isWhole), 60_000)
+      await until(() => work[1]!.request('ping', null, { target: nameOf(2) }).then(isWhole))
     }
     worker.child.stdin!.write('\n')
     t.equal(await outcome, 'done')
@@ -86,11 +87,11 @@ await t.test('peers behind sidecars', without('haproxy'), async (t) => {
   await t.test('a paused worker keeps its call', async (t) => {
     const { outcome } = await beginCall()
     worker.child.kill('SIGSTOP')
-    await until(() => peers.every((peer) => !peer.livePeers().includes(nameOf(4))), 60_000)
+    await until(() => peers.every((peer) => !peer.livePeers().includes(nameOf(4))))
     worker.child.stdin!.write('\n')
     worker.child.kill('SIGCONT')
     t.equal(await outcome, 'done')
-    await until(isWhole, 60_000)
+    await until(isWhole)
   })
 
   await t.test('the call of a killed worker is lost before its timeout', async (t) => {

@@ -24,7 +24,7 @@ function servent(t: Test, options?: ServentOptions): Servent {
   return made
 }
 
-t.test('the examples of the original README run unchanged, in three processes', { timeout: 50_000 }, async (t) => {
+t.test('the examples of the original README run unchanged, in three processes', async (t) => {
   const port = await freePorts(1)
   const worker = original('worker', port)
   const distribute = worker.slice(worker.indexOf('worker.distribute'))
@@ -37,7 +37,7 @@ t.test('the examples of the original README run unchanged, in three processes', 
   const scripts = [1, 2, 3].map(() => new Script(t, path))
   await Promise.all(
     scripts.map(async (script) => {
-      t.ok(await script.prints((lines) => lines.length === 2, 45_000), script.stdout + script.stderr)
+      t.ok(await script.prints((lines) => lines.length === 2), script.stdout + script.stderr)
       const [atFirst, all] = script.lines.toSorted() as [string, string]
       // The first jobs run at the nodes that have started by then, at least at their own.
       t.match(atFirst, /^\[ \d{1,3}(, \d{1,3}){0,2} \]$/)
@@ -47,7 +47,7 @@ t.test('the examples of the original README run unchanged, in three processes', 
   )
 })
 
-t.test('a job ends although a process is killed while it runs', { timeout: 50_000 }, async (t) => {
+t.test('a job ends although a process is killed while it runs', async (t) => {
   const own = await listening(servent(t))
   const worker = own.createWorker('slow', (callback: WorkerCallback<string>) => callback(null, 'own'))
   const code = `import { Servent } from '${sourceOf('telepathine/servent')}'
@@ -62,7 +62,7 @@ t.test('a job ends although a process is killed while it runs', { timeout: 50_00
   job.on('error', (error) => events.push(error))
   const ended = once(job, 'end')
   job.run()
-  t.ok(await victim.prints((lines) => lines.includes('at work'), 30_000), victim.stderr)
+  t.ok(await victim.prints((lines) => lines.includes('at work')), victim.stderr)
   const gone = once(peer, 'end')
   t.equal(victim.child.kill('SIGKILL'), true)
   await Promise.all([ended, gone])

@@ -12,12 +12,13 @@ import { CertificateSignatures } from '../../lib/net/auth/certificate-signatures
 import { SocketTransport } from '../../lib/net/sockets.js'
 import { stampBytes, Stamps } from '../../lib/peer/stamps.js'
 import { encodeValue } from '../../lib/common/codec/values.js'
+import { fileMs } from '../fixtures/limits.js'
 import { certificatesOf } from '../fixtures/tls.js'
 import { until } from '../fixtures/until.js'
 import { Home } from '../gossip/fixtures/members.js'
 import { RecordingTransport } from '../net/fixtures/recording-transport.js'
 
-t.setTimeout(180_000)
+t.setTimeout(fileMs)
 
 const cluster = 'telepathine'
 
@@ -92,11 +93,11 @@ t.test('a new peer receives 100,000 signed keys from a peer that is not their ow
   const owner = await peerOn(t, [], { tls })
   const relay = await peerOn(t, [owner.name], { tls: certificatesOf('two'), address: '127.0.0.2' })
   for (let i = 0; i < 100_000; i++) owner.set(`key:${i}`, i)
-  await until(() => relay.getRemote(owner.name, 'key:99999') === 99_999, 60_000)
+  await until(() => relay.getRemote(owner.name, 'key:99999') === 99_999)
   const newcomer = await peerOn(t, [relay.name], { tls })
   const reasons: string[] = []
   newcomer.on('peer:rejected', ({ reason }) => reasons.push(reason))
-  await until(() => newcomer.getRemote(owner.name, 'key:99999') === 99_999, 60_000)
+  await until(() => newcomer.getRemote(owner.name, 'key:99999') === 99_999)
   t.equal(newcomer.getRemoteKeys(owner.name).length, 100_000)
   t.equal(newcomer.rejections, 0, `nothing is rejected: ${reasons.join(', ')}`)
 })

@@ -3,6 +3,7 @@ import { text } from 'node:stream/consumers'
 import t, { type Test } from 'tap'
 import { seededRandom } from '../../lib/common/pure/random.js'
 import { deadEndOf, type Operation } from '../../simulation/search/entities/linearizable.js'
+import { fileMs } from '../fixtures/limits.js'
 import { Script } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { noPostgres, postgres, type PostgresServer } from '../queue/fixtures/postgres.js'
@@ -13,7 +14,7 @@ const rounds = 1_000
 const clients = 10
 const agent = new Agent({ keepAlive: true })
 t.teardown(() => agent.destroy())
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
 /** A process of `fixtures/store-server.ts`. */
 class WebServer {
@@ -25,7 +26,7 @@ class WebServer {
 
   static async start(t: Test, url: string): Promise<WebServer> {
     const script = new Script(t, 'test/cluster/fixtures/store-server.ts', [url])
-    if (!(await script.prints((lines) => lines.length > 0, 120_000))) throw new Error(script.stderr)
+    if (!(await script.prints((lines) => lines.length > 0))) throw new Error(script.stderr)
     return new WebServer(script)
   }
 
@@ -88,7 +89,7 @@ async function historyOf(key: string, servers: readonly WebServer[], fault: () =
     // a client ends with its first failure, as each open operation doubles the search
     while (isDue() && (await act(server, kinds[Math.floor(random.unit() * kinds.length)] as string)));
   })
-  await until(() => ids > 200, 120_000)
+  await until(() => ids > 200)
   await fault()
   endAt = ids + 100
   await Promise.all(running)

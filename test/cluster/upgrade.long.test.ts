@@ -1,8 +1,9 @@
 import t from 'tap'
+import { fileMs } from '../fixtures/limits.js'
 import { besideReleases } from '../fixtures/release.js'
 import { upgradeAndGoBack } from './fixtures/upgrade.js'
 
-t.setTimeout(390_000)
+t.setTimeout(fileMs)
 
 for (const release of besideReleases) {
   t.test(`three peers of ${release.version} are upgraded under load, one by one, and go back`, async (t) => {

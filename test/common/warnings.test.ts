@@ -3,7 +3,7 @@ import { promisify } from 'node:util'
 import t from 'tap'
 import { forgetWarnings, quietMs, type Report, reportToAll, warnOnce, warnUnheard } from '../../lib/common/warnings.js'
 import { Telepathine } from '../../lib/index.js'
-import { childEnv } from '../fixtures/script.js'
+import { childEnv, transpiled } from '../fixtures/script.js'
 import { long } from '../fixtures/long.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { portOf } from '../../lib/peer/port.js'
@@ -102,7 +102,7 @@ long('a process that ends while ready() waits for start() prints a warning', asy
     const cancelled = new Telepathine(0).start()
     await cancelled.stop()
     await cancelled.ready().catch(() => {})`
-  const args = ['--import', 'tsx', '--input-type=module', '--eval', source]
+  const args = [...transpiled, '--input-type=module', '--eval', source]
   // On Node.js 26, tap puts --no-warnings into NODE_OPTIONS.
   const { stderr } = await promisify(execFile)(process.execPath, args, { env: childEnv() })
   t.match(stderr, /ready\(\) of 127\.0\.0\.1:4711 waits for start\(\), which was never called/)
@@ -119,7 +119,7 @@ long('a process that ends in another wait for start() prints a warning, unless t
     void new Telepathine(4714).listen('e').next()
     await new Dispatcher(new Telepathine(4715)).waitFor('resize', { signal: AbortSignal.abort() }).catch(() => {})
     new Telepathine(4716).watch('unread')`
-  const args = ['--import', 'tsx', '--input-type=module', '--eval', source]
+  const args = [...transpiled, '--input-type=module', '--eval', source]
   const { stderr } = await promisify(execFile)(process.execPath, args, { env: childEnv() })
   t.strictSame(stderr.match(/\w+\(\) of \S+(?= waits for start)/g), [
     'joined() of 127.0.0.1:4711',

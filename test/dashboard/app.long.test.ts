@@ -134,7 +134,7 @@ t.test('the page shows changes of three peers', async (t) => {
   const b = await served(t, {}, [a.name])
   const file = join(import.meta.dirname, 'fixtures/peer.ts')
   const c = new Script(t, file, ['0', a.name])
-  await c.prints((lines) => lines.length > 0, 60_000)
+  await c.prints((lines) => lines.length > 0)
   const [name = ''] = c.lines
   const { page, found } = await open(t, a)
   await shows(page, '.peers .row', name)
@@ -407,105 +407,101 @@ t.test('the queues view lists jobs in pages, shows stacks and throughput, and re
   t.strictSame(found, [])
 })
 
-t.test(
-  "the page answers an operator's five questions on PostgreSQL",
-  { skip: noPostgres ?? false, timeout: 180_000 },
-  async (t) => {
-    const server = await postgres()
-    const [a, b] = [await served(t), await served(t)]
-    b.addPeer(a.name)
-    const queue = await openQueue(server.url)
-    const [work, worker] = [new Dispatcher(a, { queue }), new Dispatcher(b, { queue, stacks: true })]
-    t.teardown(async () => {
-      await Promise.all([work.stop({ grace: 0 }), worker.stop({ grace: 0 })])
-      await queue.close()
-      await server.remove()
-    })
-    function sendMail({ fault }: { fault?: string }): string {
-      if (fault !== undefined) throw new Error(fault)
-      return '<b>sent</b>'
+t.test("the page answers an operator's five questions on PostgreSQL", { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  const [a, b] = [await served(t), await served(t)]
+  b.addPeer(a.name)
+  const queue = await openQueue(server.url)
+  const [work, worker] = [new Dispatcher(a, { queue }), new Dispatcher(b, { queue, stacks: true })]
+  t.teardown(async () => {
+    await Promise.all([work.stop({ grace: 0 }), worker.stop({ grace: 0 })])
+    await queue.close()
+    await server.remove()
+  })
+  function sendMail({ fault }: { fault?: string }): string {
+    if (fault !== undefined) throw new Error(fault)
+    return '<b>sent</b>'
+  }
+  worker.serve('mail', sendMail, { durable: true })
+  work.serve('sms', sendMail, { durable: true })
+  const run = async (input: object, name = 'mail'): Promise<string> => {
+    const token = await work.enqueue(name, input, { attempts: 1 })
+    await work.outcome(token).catch(() => undefined)
+    return token
+  }
+  const { page, found } = await open(t, a)
+  const click = (role: 'link' | 'button', name: string | RegExp) => page.getByRole(role, { name }).click()
+  /** Checks a view on a phone and on a desk. `SHOTS` names a folder for screenshots. */
+  const inspect = async (view: string): Promise<void> => {
+    for (const width of [375, 1280]) {
+      await page.setViewportSize({ width, height: 800 })
+      t.equal(await page.evaluate('document.documentElement.scrollWidth'), width, `${view} fits ${width} pixels`)
+      t.strictSame(await flaws(page), [])
+      if (process.env['SHOTS']) await page.screenshot({ path: join(process.env['SHOTS'], `${view}-${width}.png`) })
     }
-    worker.serve('mail', sendMail, { durable: true })
-    work.serve('sms', sendMail, { durable: true })
-    const run = async (input: object, name = 'mail'): Promise<string> => {
-      const token = await work.enqueue(name, input, { attempts: 1 })
-      await work.outcome(token).catch(() => undefined)
-      return token
-    }
-    const { page, found } = await open(t, a)
-    const click = (role: 'link' | 'button', name: string | RegExp) => page.getByRole(role, { name }).click()
-    /** Checks a view on a phone and on a desk. `SHOTS` names a folder for screenshots. */
-    const inspect = async (view: string): Promise<void> => {
-      for (const width of [375, 1280]) {
-        await page.setViewportSize({ width, height: 800 })
-        t.equal(await page.evaluate('document.documentElement.scrollWidth'), width, `${view} fits ${width} pixels`)
-        t.strictSame(await flaws(page), [])
-        if (process.env['SHOTS']) await page.screenshot({ path: join(process.env['SHOTS'], `${view}-${width}.png`) })
-      }
-    }
+  }
 
-    // Is anything wrong?
-    const done = await run({})
-    await shows(page, '.health.good', '2 of 2 peers alive')
-    await work.enqueue('report?a&b', 'March')
-    await shows(page, '.health.warn', 'report?a&b has 1 waiting job and no worker in this cluster.')
-    await Promise.all(Array.from({ length: 120 }, () => run({ fault: 'mailbox is full' })))
-    const newest = await run({ fault: '<img src=x> password has expired' })
-    await shows(page, '.figures', /Dead letters121 No worker in this cluster1 waitingOldest due job\d+.(s|min) report/)
-    t.equal((await ask(a, '/readyz')).status, 200)
-    await inspect('front')
-    await click('link', /^Oldest due job/)
-    await shows(page, '.jobs', /No peer of this cluster serves this name.*"March"/)
-    await inspect('unserved')
-    await page.goBack()
+  // Is anything wrong?
+  const done = await run({})
+  await shows(page, '.health.good', '2 of 2 peers alive')
+  await work.enqueue('report?a&b', 'March')
+  await shows(page, '.health.warn', 'report?a&b has 1 waiting job and no worker in this cluster.')
+  await Promise.all(Array.from({ length: 120 }, () => run({ fault: 'mailbox is full' })))
+  const newest = await run({ fault: '<img src=x> password has expired' })
+  await shows(page, '.figures', /Dead letters121 No worker in this cluster1 waitingOldest due job\d+.(s|min) report/)
+  t.equal((await ask(a, '/readyz')).status, 200)
+  await inspect('front')
+  await click('link', /^Oldest due job/)
+  await shows(page, '.jobs', /No peer of this cluster serves this name.*"March"/)
+  await inspect('unserved')
+  await page.goBack()
 
-    // What has just failed, and why?
-    await click('link', 'mail has 121 dead letters.')
-    await shows(page, '.letters li:first-child', `<img src=x> password has expired"}${newest}`)
-    t.match(await page.locator('.letters pre').first().innerText(), /^Error: <img src=x> password.*\n +at sendMail/)
-    await shows(page, '.pages', 'newest first; there are more')
-    await inspect('dead')
+  // What has just failed, and why?
+  await click('link', 'mail has 121 dead letters.')
+  await shows(page, '.letters li:first-child', `<img src=x> password has expired"}${newest}`)
+  t.match(await page.locator('.letters pre').first().innerText(), /^Error: <img src=x> password.*\n +at sendMail/)
+  await shows(page, '.pages', 'newest first; there are more')
+  await inspect('dead')
 
-    // What became of this job?
-    const search = async (token: string, text: RegExp): Promise<void> => {
-      await page.getByLabel('Find a job').fill(` ${token} `)
-      await page.keyboard.press('Enter')
-      await shows(page, '.jobs', text)
-    }
-    await search(done, /State: done, in mail.*"<b>sent<\/b>".*1 attempt/)
-    await search(await run({ fault: 'no credit' }, 'sms'), /State: dead, in sms.*no credit.*the option stacks: true/)
-    await inspect('job')
-    await click('button', 'Discard')
-    await shows(page, '.jobs', /State: failed.*the job was discarded/)
-    await click('button', 'Close')
+  // What became of this job?
+  const search = async (token: string, text: RegExp): Promise<void> => {
+    await page.getByLabel('Find a job').fill(` ${token} `)
+    await page.keyboard.press('Enter')
+    await shows(page, '.jobs', text)
+  }
+  await search(done, /State: done, in mail.*"<b>sent<\/b>".*1 attempt/)
+  await search(await run({ fault: 'no credit' }, 'sms'), /State: dead, in sms.*no credit.*the option stacks: true/)
+  await inspect('job')
+  await click('button', 'Discard')
+  await shows(page, '.jobs', /State: failed.*the job was discarded/)
+  await click('button', 'Close')
 
-    // Is this queue working?
-    await shows(page, '.queues .row', 'sms000001')
-    await inspect('names')
-    await click('button', 'mail')
-    await click('button', 'finished')
-    await shows(page, '.jobs', `1 worker: ${b.name}`)
-    await shows(page, '.jobs', `among the newest 10,000 of all names are listed.done "<b>sent</b>"${done}`)
-    await inspect('finished')
+  // Is this queue working?
+  await shows(page, '.queues .row', 'sms000001')
+  await inspect('names')
+  await click('button', 'mail')
+  await click('button', 'finished')
+  await shows(page, '.jobs', `1 worker: ${b.name}`)
+  await shows(page, '.jobs', `among the newest 10,000 of all names are listed.done "<b>sent</b>"${done}`)
+  await inspect('finished')
 
-    // How do I clean up?
-    await click('button', 'dead 121')
-    await click('button', 'Discard older…')
-    t.equal(await page.locator('.bulk p').count(), 0, 'a missing time is refused')
-    await page.getByLabel('Enqueued before').fill('2001-01-01T00:00')
-    await click('button', 'Discard older…')
-    await shows(page, '.bulk', 'There are no dead letters enqueued before 2001-01-01 00:00:00.')
-    await click('button', 'Discard all…')
-    await shows(page, '.question', 'Discard 121 dead letters of any age?')
-    await inspect('discard')
-    await click('button', 'Keep them')
-    await click('button', 'Discard all…')
-    await click('button', 'Yes, discard')
-    await shows(page, '.jobs', /Discarded 121 dead letters.*No dead letters/)
-    t.strictSame(await work.dead('mail'), [])
-    t.strictSame(found, [])
-  },
-)
+  // How do I clean up?
+  await click('button', 'dead 121')
+  await click('button', 'Discard older…')
+  t.equal(await page.locator('.bulk p').count(), 0, 'a missing time is refused')
+  await page.getByLabel('Enqueued before').fill('2001-01-01T00:00')
+  await click('button', 'Discard older…')
+  await shows(page, '.bulk', 'There are no dead letters enqueued before 2001-01-01 00:00:00.')
+  await click('button', 'Discard all…')
+  await shows(page, '.question', 'Discard 121 dead letters of any age?')
+  await inspect('discard')
+  await click('button', 'Keep them')
+  await click('button', 'Discard all…')
+  await click('button', 'Yes, discard')
+  await shows(page, '.jobs', /Discarded 121 dead letters.*No dead letters/)
+  t.strictSame(await work.dead('mail'), [])
+  t.strictSame(found, [])
+})
 
 t.test('the queues view warns of a peer that serves the same name from another queue', async (t) => {
   const a = await served(t)

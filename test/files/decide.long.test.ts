@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { FileSync } from '../../lib/files/index.js'
 import { Telepathine } from '../../lib/telepathine.js'
+import { fileMs } from '../fixtures/limits.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf, swap } from './fixtures/disk.js'
 
@@ -19,10 +20,10 @@ interface Machine {
   running: { readonly peer: Telepathine; readonly sync: FileSync } | undefined
 }
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 for (const seed of [firstSeed, firstSeed + 1]) {
-  t.test(`no contents are lost without a report, with seed ${seed}`, { timeout: 140_000 }, async (t) => {
+  t.test(`no contents are lost without a report, with seed ${seed}`, async (t) => {
     let state = seed * 7_919
     const below = (count: number): number => (state = (state * 48_271) % 2_147_483_647) % count
     const hub = await new Telepathine(0).start().ready()

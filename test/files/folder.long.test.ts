@@ -1,11 +1,11 @@
 import { execFile, spawnSync } from 'node:child_process'
 import { promisify } from 'node:util'
 import t, { type Test } from 'tap'
-import { scriptFile, sourceOf, top } from '../fixtures/script.js'
+import { scriptFile, sourceOf, top, transpiled } from '../fixtures/script.js'
 import { emptyFolder } from './fixtures/disk.js'
 
 const mayMount = spawnSync('unshare', ['--mount', 'mount', '-t', 'tmpfs', 'none', '/mnt']).status === 0
-const options = { skip: !mayMount && 'needs mount namespaces', timeout: 120_000 }
+const options = { skip: !mayMount && 'needs mount namespaces' }
 
 /**
  * Runs a program in which `source` is shared to `volume/site`, on a volume of 4 MiB that also has the receiver's state.
@@ -41,7 +41,7 @@ async function onSmallVolume(t: Test, kind: string, program: string): Promise<{ 
     await Promise.all([a, b].map((peer) => peer.stop({ grace: 0 })))
     console.log(JSON.stringify({ result, warnings: warnings.join('\\n') }))`,
   )
-  const command = ['--mount', process.execPath, '--import', 'tsx', file, await emptyFolder(t)]
+  const command = ['--mount', process.execPath, ...transpiled, file, await emptyFolder(t)]
   const { stdout } = await promisify(execFile)('unshare', command, { cwd: top, timeout: 100_000 })
   return JSON.parse(stdout) as { result: unknown; warnings: string }
 }

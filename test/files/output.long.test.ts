@@ -5,6 +5,7 @@ import { isDeepStrictEqual } from 'node:util'
 import t, { type Test } from 'tap'
 import * as present from '../../lib/files/index.js'
 import * as core from '../../lib/index.js'
+import { fileMs } from '../fixtures/limits.js'
 import { besideReleases, releasedPackage } from '../fixtures/release.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
@@ -61,7 +62,7 @@ async function scene(t: Test, files: Record<string, string>) {
   }
 }
 
-t.setTimeout(240_000)
+t.setTimeout(fileMs)
 
 for (const isMoved of [false, true]) {
   t.test(`a rollback${isMoved ? ' in another folder' : ''} and a deletion win over an ended peer`, async (t) => {
@@ -215,7 +216,7 @@ t.test('copies stay when a peer that syncs hands over its files', async (t) => {
 })
 
 for (const { version, commit } of besideReleases) {
-  t.test(`shares with and receives from release ${version}`, { timeout: 90_000 }, async (t) => {
+  t.test(`shares with and receives from release ${version}`, async (t) => {
     const built = join(await releasedPackage(commit), 'dist/lib')
     const library = { ...(await import(`${built}/index.js`)), ...(await import(`${built}/files/index.js`)) } as Library
     const { from, to, put, sharer, receiver, has, removed, errors, endAll } = await scene(t, { a: 'a', b: 'b' })

@@ -107,7 +107,7 @@ t.test(`every file and deletion arrives or is reported, seed ${seed}`, { timeout
     }
   }
 
-  const isReady = (member: Member) => start(member).prints((lines) => lines.includes('ready'), 60_000)
+  const isReady = (member: Member) => start(member).prints((lines) => lines.includes('ready'))
   await Promise.all(members.map(isReady))
   await changeSome(30)
   for (let round = 0; round < rounds; round++) {
@@ -160,7 +160,7 @@ t.test(`every file and deletion arrives or is reported, seed ${seed}`, { timeout
   }
 
   let left: string[] = []
-  await until(async () => (left = await faults()).length === 0 || sleep(100, false), 60_000).catch(() => undefined)
+  await until(async () => (left = await faults()).length === 0 || sleep(100, false)).catch(() => undefined)
   t.strictSame(left, [], 'all folders are as the log says')
   await Promise.all(members.map((member) => end(member, 'SIGKILL')))
   t.strictSame(crashes, [], 'no process failed')

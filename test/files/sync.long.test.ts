@@ -3,6 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { FileInput, FileSync } from '../../lib/files/index.js'
+import { fileMs } from '../fixtures/limits.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder } from './fixtures/disk.js'
 import { Peers } from './fixtures/peers.js'
@@ -15,20 +16,20 @@ async function requestsPerFile(t: Test, count: number): Promise<number> {
   const hook = createHook({ init: (_, type) => void (type.startsWith('FSREQ') && requests++) }).enable()
   const syncs = [from, to].map((folder) => new FileSync(peers.add(folder).peer, folder, { settleMS: 20 }))
   syncs[1]?.on('written', () => written++)
-  await until(() => written === count, 100_000)
+  await until(() => written === count)
   await Promise.all(syncs.map((sync) => sync.close()))
   hook.disable()
   return requests / count
 }
 
-t.setTimeout(240_000)
+t.setTimeout(fileMs)
 
-t.test('the work for a file does not grow with its folder', { timeout: 120_000 }, async (t) => {
+t.test('the work for a file does not grow with its folder', async (t) => {
   const [few, many] = [await requestsPerFile(t, 20), await requestsPerFile(t, 200)]
   t.ok(many < 1.5 * few, `${many} requests for each of 200 files, ${few} for each of 20`)
 })
 
-t.test('a change arrives although the system has dropped its event', { timeout: 120_000 }, async (t) => {
+t.test('a change arrives although the system has dropped its event', async (t) => {
   const folder = await emptyFolder(t)
   const peer = new Peers().add('a')
   const input = await new FileInput(peer.peer, folder, { settleMS: 20 }).ready()

@@ -288,7 +288,7 @@ t.test('syncs the execute permission on its own', { skip: process.platform === '
 })
 
 for (const { version, commit } of earlierReleases) {
-  t.test(`syncs with release ${version}, and keeps the execute permission`, { timeout: 60_000 }, async (t) => {
+  t.test(`syncs with release ${version}, and keeps the execute permission`, async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const before = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()
@@ -494,7 +494,7 @@ t.test('the loser of a conflict is kept and reported', async (t) => {
 })
 
 for (const { version, commit } of earlierReleases) {
-  t.test(`a folder goes from release ${version} and back without a conflict`, { timeout: 60_000 }, async (t) => {
+  t.test(`a folder goes from release ${version} and back without a conflict`, async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()
@@ -519,7 +519,7 @@ for (const { version, commit } of earlierReleases) {
 }
 
 for (const { commit } of releases.filter(({ version }) => version === '1.2.0')) {
-  t.test('an edit during the upgrade from 1.2.0 is no conflict', { timeout: 60_000 }, async (t) => {
+  t.test('an edit during the upgrade from 1.2.0 is no conflict', async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { FileSync } from '../../lib/files/index.js'
 import { Telepathine } from '../../lib/telepathine.js'
+import { fileMs } from '../fixtures/limits.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, swap, trashed } from './fixtures/disk.js'
 
@@ -53,9 +54,9 @@ class Desk {
   }
 }
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
-t.test(`each trash has all contents that the library replaced, with seed ${seed}`, { timeout: 280_000 }, async (t) => {
+t.test(`each trash has all contents that the library replaced, with seed ${seed}`, async (t) => {
   let state = seed * 7_919
   const below = (count: number): number => (state = (state * 48_271) % 2_147_483_647) % count
   const copy = (from: string, to: string) =>

@@ -1,7 +1,7 @@
 import { execFile, spawnSync } from 'node:child_process'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { scriptFile, sourceOf, top } from '../fixtures/script.js'
+import { scriptFile, sourceOf, top, transpiled } from '../fixtures/script.js'
 import { emptyFolder } from './fixtures/disk.js'
 
 const mayMount = spawnSync('unshare', ['--mount', 'mount', '-t', 'tmpfs', 'none', '/mnt']).status === 0
@@ -31,7 +31,7 @@ for (const [what, source, then] of [
     }
     await peer.stop()`,
     )
-    const command = ['--mount', process.execPath, '--import', 'tsx', file, await emptyFolder(t)]
+    const command = ['--mount', process.execPath, ...transpiled, file, await emptyFolder(t)]
     const { stdout } = await promisify(execFile)('unshare', command, { cwd: top, timeout: 25_000 })
     t.match(stdout, then === 'rmdir' ? /^ERR_STOPPED\n(ERR_DENIED\n)+$/ : /^(ERR_DENIED\n){2,}$/)
   })

@@ -58,6 +58,6 @@ t.test('a stall shows if the window ends right after it, or began right before i
     loop.start()
     await until(() => quantilesOf(loop).count > 0)
     for (const step of steps) step()
-    await t.resolves(until(() => (quantilesOf(loop).quantiles.get(1) ?? 0) > 0.09, 5_000))
+    await t.resolves(until(() => (quantilesOf(loop).quantiles.get(1) ?? 0) > 0.09))
   }
 })

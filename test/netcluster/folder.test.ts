@@ -87,11 +87,11 @@ t.test('a socket is accessible to this user alone, regardless of the umask', asy
   t.equal(process.umask(), 0, 'the umask is restored')
 })
 
-t.test('a socket in use is kept, that of a killed process is replaced', { timeout: 30_000 }, async (t) => {
+t.test('a socket in use is kept, that of a killed process is replaced', async (t) => {
   const folder = await socketFolder(t)
   const path = join(folder, 'A.sock')
   const script = new Script(t, 'test/netcluster/fixtures/server.ts', [folder])
-  t.ok(await script.prints((lines) => lines.includes('ready'), 20_000))
+  t.ok(await script.prints((lines) => lines.includes('ready')))
   await t.rejects(listenAt(server(t), path), { code: 'EADDRINUSE' })
   script.child.kill('SIGSTOP')
   await t.rejects(listenAt(server(t), path), { code: 'EADDRINUSE' }, 'a stopped process still has its socket')

@@ -21,7 +21,7 @@ async function original(t: Test, name: string, args: readonly string[], runtime:
   return new Script(t, await scriptFile(t, code), args, { XDG_RUNTIME_DIR: runtime })
 }
 
-t.test('the snippets of the original README run unchanged', { timeout: 50_000 }, async (t) => {
+t.test('the snippets of the original README run unchanged', async (t) => {
   const runtime = await socketFolder(t)
   const config = join(runtime, 'config.json')
   // The script parses plain JSON. Without `connecttonet: false` it would join the network of this machine.

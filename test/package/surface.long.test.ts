@@ -1,22 +1,22 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { fileMs } from '../fixtures/limits.js'
 import { releases } from '../fixtures/release.js'
 import { mistakes, narrowings } from './surface/narrowings.js'
 import { surface, surfaceFile } from './surface/write.js'
 
-// the compiler reads the whole project, twice
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
 const folder = join(import.meta.dirname, 'surface')
 const present = readFileSync(surfaceFile, 'utf8')
 const released = readdirSync(folder).filter((file) => file.endsWith('.txt') && file !== 'present.txt')
 
-t.test('the listed surface is that of the sources', { timeout: 600_000 }, async (t) => {
+t.test('the listed surface is that of the sources', async (t) => {
   t.equal(await surface(), present, 'npm run surface writes it anew')
 })
 
-t.test('the surface keeps what each release had', { timeout: 600_000 }, async (t) => {
+t.test('the surface keeps what each release had', async (t) => {
   for (const { version, commit } of releases) t.ok(released.includes(`${commit.slice(0, 7)}.txt`), version)
   for (const file of released) t.strictSame(narrowings(readFileSync(join(folder, file), 'utf8'), present), [], file)
 })
@@ -123,7 +123,7 @@ const narrower: readonly (readonly [name: string, from: string | RegExp, to: str
   ['a metric without a label', '; service: string', '', /metrics: Metrics\.calls_total has another type/],
 ]
 
-t.test('each kind of narrowing is found', { timeout: 600_000 }, async (t) => {
+t.test('each kind of narrowing is found', async (t) => {
   for (const [name, from, to, found] of narrower) {
     const now = before.replace(from, to)
     t.not(now, before, name)

@@ -3,11 +3,12 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import ts from 'typescript'
+import { fileMs } from '../fixtures/limits.js'
 import { readPage } from '../fixtures/markdown.js'
 import { releasedPackage, releases } from '../fixtures/release.js'
 import { top } from '../fixtures/script.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 const folder = join(import.meta.dirname, 'types')
 

@@ -5,13 +5,14 @@ import { FileInput, FileOutput } from '../../lib/files/index.js'
 import { portOf } from '../../lib/peer/port.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { isAlive } from '../cli/fixtures/demo.js'
+import { fileMs } from '../fixtures/limits.js'
 import { until } from '../fixtures/until.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { served } from '../http/fixtures/ask.js'
 import { tempFolder } from '../apps/fixtures/archive.js'
 import { hosted, writeFiles } from '../apps/fixtures/hosts.js'
 
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 
 const prelude = `
   const fs = require('node:fs')

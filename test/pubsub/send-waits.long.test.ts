@@ -1,10 +1,11 @@
 /** Commands that send events and exit. */
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../lib/index.js'
+import { fileMs } from '../fixtures/limits.js'
 import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 async function runCommand(t: Test, code: string) {
   const server = await new Telepathine(0).start().joined()

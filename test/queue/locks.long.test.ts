@@ -1,8 +1,9 @@
 import t from 'tap'
+import { fileMs } from '../fixtures/limits.js'
 import { faultsOf, runRounds } from './fixtures/rounds.js'
 import { missing } from './fixtures/servers.js'
 
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
 for (const engine of ['file', 'nats'] as const) {
   const skip = engine === 'nats' && (missing('nats-server') ?? false)

@@ -14,6 +14,8 @@ import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { parseArgs } from 'node:util'
+import { fileMs, silenceMs } from '../fixtures/limits.js'
+import { transpiled } from '../fixtures/script.js'
 import { Report } from './report.js'
 import { crowds, filesOf, folderOf, groupsOf, hasLongCases, quickFiles, testEnv, top, webTests } from './suites.js'
 
@@ -25,8 +27,6 @@ interface Job {
 
 /** Quick tests end before inlining pays for its compilation, and the other jobs leave no core to the collector. */
 const briefRuns = ['--no-turbo-inlining', '--min-semi-space-size=32', '--single-threaded-gc']
-/** Tests have their own time limits, which a busy loop defeats. The longest is ten minutes. */
-const silenceMs = 660_000
 /** The failures of a process that are printed with their diagnostics. */
 const detailedFailures = 10
 const logs = '.tap/logs'
@@ -90,8 +90,8 @@ async function run({ name, args }: Job, slot: number): Promise<Report> {
   // The job id selects a range of ports. The process id makes it unlikely that two runners share one.
   // receivers of files would keep their journals in the home folder
   const own = { TAP_JOB_ID: String(process.pid + slot), XDG_STATE_HOME: join(top, '.tap/state') }
-  const env = { TAP_TIMEOUT: '400', ...process.env, ...testEnv, ...own }
-  const child = spawn(process.execPath, ['--import=tsx', ...args], { env, stdio: ['ignore', 'pipe', 'pipe'] })
+  const env = { TAP_TIMEOUT: String(fileMs / 1_000), ...process.env, ...testEnv, ...own }
+  const child = spawn(process.execPath, [...transpiled, ...args], { env, stdio: ['ignore', 'pipe', 'pipe'] })
   let stderr = ''
   let hang: string | undefined
   const silence = setTimeout(() => {

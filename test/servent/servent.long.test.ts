@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { seededRandom, shuffle } from '../../lib/common/pure/random.js'
+import { fileMs } from '../fixtures/limits.js'
 import { Program } from '../fixtures/program.js'
 import { besideReleases, presentPackage, releasedPackage } from '../fixtures/release.js'
 import { freePorts } from '../fixtures/script.js'
@@ -10,7 +11,7 @@ import { freePorts } from '../fixtures/script.js'
 const present = await presentPackage(t)
 const run = await Program.of(t, join(import.meta.dirname, 'fixtures/part.ts'))
 t.jobs = 2
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
 const idOf = (node: Program): string => node.logged('id')[0]?.[0] ?? ''
 
@@ -33,9 +34,6 @@ async function start(port: number, others: ReadonlyMap<number, Program>, folder 
 const seed = Number(process.env['SEED'] ?? 1)
 void t.test(
   `each event and job arrives or is reported, while nodes stop, die and stand still (seed ${seed})`,
-  {
-    timeout: 600_000,
-  },
   async (t) => {
     const random = seededRandom(seed)
     const firstPort = await freePorts(3)

@@ -6,11 +6,11 @@ import { Cluster } from '../../simulation/scenarios/cluster.js'
 import { dispatch } from '../../simulation/scenarios/dispatch.js'
 import type { Scenario } from '../../simulation/scenarios/scenario.js'
 import { isWell, replay } from '../../simulation/scenarios/shrink.js'
+import { fileMs } from '../fixtures/limits.js'
 import { besideReleases, releasedPackage } from '../fixtures/release.js'
 import { defaultSettings } from './fixtures/settings.js'
 
-// slow on a busy machine
-t.setTimeout(390_000)
+t.setTimeout(fileMs)
 
 const runs: readonly (readonly [Scenario, readonly number[]])[] = [
   [chaos, [5, 16, 1130]],

@@ -6,6 +6,7 @@ import { Simulation } from '../../simulation/index.js'
 import type { PeerView } from '../../lib/gossip/views.js'
 import { Telepathine } from '../../lib/index.js'
 import { long } from '../fixtures/long.js'
+import { transpiled } from '../fixtures/script.js'
 
 t.test('the first run starts real peers, which exchange keys and events', async (t) => {
   const sim = new Simulation({ peers: 5, seed: 1 })
@@ -195,7 +196,7 @@ t.test('run refuses to overlap, and the simulation refuses invalid arguments', a
 long('the same seed gives the same run, also in another process', async (t) => {
   const script = join(import.meta.dirname, 'fixtures', 'scripted-run.ts')
   const runElsewhere = async (seed: number): Promise<string> => {
-    const { stdout } = await promisify(execFile)(process.execPath, ['--import', 'tsx', script, String(seed)])
+    const { stdout } = await promisify(execFile)(process.execPath, [...transpiled, script, String(seed)])
     return stdout
   }
   const { scriptedRun } = await import('./fixtures/scripted-run.js')

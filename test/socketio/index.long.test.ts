@@ -17,7 +17,7 @@ t.test('a server that stood still misses nothing, and one that was killed is not
   const members = await cluster(t, 2)
   const server = members[0]!.server
   const script = new Script(t, join(import.meta.dirname, 'fixtures/server-process.ts'), [members[0]!.peer.name])
-  t.ok(await script.prints((lines) => lines.length === 1, 60_000), script.stderr)
+  t.ok(await script.prints((lines) => lines.length === 1), script.stderr)
   const client = connect(t, script.lines[0]!)
   await until(() => client.connected)
   const [calls] = heard([client], 'tick')

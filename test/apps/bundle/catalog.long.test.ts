@@ -6,6 +6,7 @@ import { AppHost, type AppHostOptions, type Standing } from '../../../lib/apps/i
 import { rankedPeers } from '../../../lib/apps/rollout/wants.js'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { besideReleases, presentPackage, releasedPackage } from '../../fixtures/release.js'
 import { childEnv } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
@@ -14,7 +15,7 @@ import { deployed, hosted, type Hosted, settled, writeFiles } from '../fixtures/
 import { deployKeys } from '../fixtures/keys.js'
 
 t.jobs = 4
-t.setTimeout(240_000)
+t.setTimeout(fileMs)
 
 const app = 'zoo/w'
 const keys = deployKeys()

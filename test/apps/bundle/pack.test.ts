@@ -199,7 +199,7 @@ t.test('packs and unpacks files of any name', { skip: process.platform !== 'linu
 })
 
 for (const { version, commit } of besideReleases) {
-  t.test(`release ${version} unpacks every portable file name`, { timeout: 60_000 }, async (t) => {
+  t.test(`release ${version} unpacks every portable file name`, async (t) => {
     const before = await releasedModule<{ unpack: typeof unpack }>(commit, 'apps', 'unpack.js')
     const folder = await tempFolder(t)
     await write(folder, Object.fromEntries([...portable, 'worker.js'].map((name) => [name, name])))

@@ -5,13 +5,14 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
 import { Store } from '../../../lib/apps/bundle/store.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { releasedModule, releases } from '../../fixtures/release.js'
-import { scriptFile, top } from '../../fixtures/script.js'
+import { scriptFile, top, transpiled } from '../../fixtures/script.js'
 import { tempFolder } from '../fixtures/archive.js'
 import { signedApp } from '../fixtures/hosts.js'
 import { deployKeys } from '../fixtures/keys.js'
 
-t.setTimeout(240_000)
+t.setTimeout(fileMs)
 
 const container = ['--pid', '--net', '--fork']
 const skip = spawnSync('unshare', [...container, 'true']).status !== 0 && 'needs namespaces'
@@ -28,7 +29,7 @@ async function hostInContainer(t: Test, store: string): Promise<() => Promise<un
     console.log('begun')
     process.stdin.on('end', () => process.reallyExit(1)).resume()`,
   )
-  const command = [...container, process.execPath, '--import', 'tsx', file, store]
+  const command = [...container, process.execPath, ...transpiled, file, store]
   const child = spawn('unshare', command, { cwd: top, stdio: ['pipe', 'pipe', 'inherit'] })
   const exited = once(child, 'exit')
   const kill = (): Promise<unknown> => (child.stdin.end(), exited)

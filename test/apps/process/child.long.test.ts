@@ -429,6 +429,6 @@ async function peerWithApp(t: Test, folder: string): Promise<Script> {
     ),
     [folder],
   )
-  t.ok(await peer.prints((lines) => lines.length > 0, 30_000), peer.stderr)
+  t.ok(await peer.prints((lines) => lines.length > 0), peer.stderr)
   return peer
 }

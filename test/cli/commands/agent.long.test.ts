@@ -2,9 +2,8 @@ import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
+import { fileMs } from '../../fixtures/limits.js'
 import { Script, top } from '../../fixtures/script.js'
-
-const patienceMs = 40_000
 
 /** A folder with these files, which goes with the test. */
 async function folder(t: Test, files: Readonly<Record<string, string>>): Promise<string> {
@@ -24,7 +23,7 @@ interface Up {
 
 async function agent(t: Test, path: string, ...args: string[]): Promise<Script & { up: Up }> {
   const script = new Script(t, 'lib/cli/main.ts', ['agent', path, '--json', ...args])
-  if (!(await script.prints((lines) => lines.length > 0, patienceMs))) t.fail(script.stderr)
+  if (!(await script.prints((lines) => lines.length > 0))) t.fail(script.stderr)
   return Object.assign(script, { up: JSON.parse(script.lines[0] ?? '{}') as Up })
 }
 
@@ -38,7 +37,7 @@ async function shell(t: Test, seed: string, ...typed: string[]): Promise<Script>
 }
 
 t.jobs = 2
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 
 t.test('the example of the original runs with its files in JavaScript, and its requests as they stand', async (t) => {
   // Ruby's `class Mock < Nanite::Actor … end` and `Nanite::Dispatcher.register(Mock.new)`
@@ -124,7 +123,7 @@ t.test('the commands exit although a timer runs, and with 1 after a loss', async
     'setInterval(() => {}, 1000)',
     `Nanite.request('/slow/first', () => Nanite.push('/slow/hang'))`,
   )
-  t.ok(await script.prints((lines) => lines.includes('began'), 20_000), 'the push of a callback arrives')
+  t.ok(await script.prints((lines) => lines.includes('began')), 'the push of a callback arrives')
   const unserved = new Script(t, 'lib/cli/main.ts', ['mapper', '--seed', up.name])
   unserved.child.stdin?.end(`Nanite.push('/nobody/knows')\n`)
   t.match([await unserved.ended, unserved.stdout, unserved.stderr], [1, /^false$/m, /no agent serves \/nobody\/knows/])
@@ -151,12 +150,12 @@ exports.Slow = class Slow extends Nanite.Actor {
   const second = await agent(t, await folder(t, files), '--seed', first.up.name)
   const mapper = new Script(t, 'lib/cli/main.ts', ['mapper', '--seed', first.up.name])
   mapper.child.stdin?.write(`Nanite.agents().length\n`)
-  t.ok(await mapper.prints((lines) => lines.includes('2'), patienceMs), mapper.stdout)
+  t.ok(await mapper.prints((lines) => lines.includes('2')), mapper.stdout)
   const how = `{ target: '${second.up.name}', intermediate_handler: (state, job) => p(state) }`
   mapper.child.stdin?.write(`Nanite.request('/slow/run', '', ${how}, (res) => p(res))\n`)
-  t.ok(await mapper.prints((lines) => lines.includes(`'begun'`), patienceMs), mapper.stdout)
+  t.ok(await mapper.prints((lines) => lines.includes(`'begun'`)), mapper.stdout)
   second.child.kill('SIGTERM')
-  t.ok(await mapper.prints((lines) => lines.includes(`{ '${second.up.name}': 'done' }`), patienceMs), mapper.stdout)
+  t.ok(await mapper.prints((lines) => lines.includes(`{ '${second.up.name}': 'done' }`)), mapper.stdout)
   t.equal(await second.ended, 0)
   mapper.child.stdin?.end(`Nanite.request('/slow/others', '', (res) => p(res))\n`)
   t.equal(await mapper.ended, 0)

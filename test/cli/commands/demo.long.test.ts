@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Script } from '../../fixtures/script.js'
-import { demoMs, isAlive, pidsOf } from '../fixtures/demo.js'
+import { isAlive, pidsOf } from '../fixtures/demo.js'
 
 /** What a line of the demo says: its title, and the milliseconds it took. */
 function stepsOf(lines: readonly string[]): Map<string, number[]> {
@@ -43,7 +43,7 @@ t.test('the demo shows every step and leaves no process behind', async (t) => {
 
 t.test('a step that does not happen is named in one line, and the exit code is 1', async (t) => {
   const script = new Script(t, 'lib/cli/main.ts', ['demo'])
-  t.ok(await script.prints(() => pidsOf(script.stdout).length === 5, demoMs), script.stdout + script.stderr)
+  t.ok(await script.prints(() => pidsOf(script.stdout).length === 5), script.stdout + script.stderr)
   const pids = pidsOf(script.stdout)
   process.kill(pids[2] as number, 'SIGKILL')
   t.equal(await script.ended, 1)

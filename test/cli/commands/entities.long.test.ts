@@ -1,9 +1,10 @@
 import t from 'tap'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { queued } from '../../http/fixtures/queued.js'
 import { telepathine } from '../fixtures/run.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 t.test('keys are listed in pages, and a state is printed and deleted', async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })

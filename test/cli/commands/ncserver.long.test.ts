@@ -2,11 +2,12 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { NCAgent } from '../../../lib/netcluster/index.js'
-import { freePorts, Script, scriptFile, sourceOf, tsx } from '../../fixtures/script.js'
+import { fileMs } from '../../fixtures/limits.js'
+import { freePorts, Script, scriptFile, sourceOf, transpiled } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { socketFolder } from '../../netcluster/fixtures/channels.js'
 
-t.setTimeout(180_000)
+t.setTimeout(fileMs)
 
 const onLoopback = { listen: '127.0.0.1:0', addr: '239.255.44.54' }
 
@@ -23,11 +24,11 @@ async function configured(t: Test) {
   return { path, socketdir, write }
 }
 
-t.test('it serves until it is asked to stop, and says what', { timeout: 50_000 }, async (t) => {
+t.test('it serves until it is asked to stop, and says what', async (t) => {
   const { path, socketdir } = await configured(t)
   const script = command(t, path)
   const line = `channels control, A in ${socketdir}; no network`
-  t.ok(await script.prints((lines) => lines.includes(line), 20_000), script.stderr)
+  t.ok(await script.prints((lines) => lines.includes(line)), script.stderr)
   const agent = new NCAgent({ socketdir })
   await agent.connect('A')
   await agent.disconnect()
@@ -39,25 +40,25 @@ t.test('it serves until it is asked to stop, and says what', { timeout: 50_000 }
   t.equal(script.stderr, '')
 })
 
-t.test('it exits although a timer runs', { timeout: 50_000 }, async (t) => {
+t.test('it exits although a timer runs', async (t) => {
   const { path } = await configured(t)
-  const loader = [...tsx, '--import', 'data:text/javascript,setInterval(() => {}, 1000)']
+  const loader = [...transpiled, '--import', 'data:text/javascript,setInterval(() => {}, 1000)']
   const script = new Script(t, 'lib/cli/main.ts', ['ncserver', path], {}, [], loader)
-  t.ok(await script.prints((lines) => lines.length === 1, 20_000))
+  t.ok(await script.prints((lines) => lines.length === 1))
   script.child.kill('SIGTERM')
   t.equal(await script.ended, 0)
 })
 
-t.test('it exits with 1 if an agent has not read its messages', { timeout: 50_000 }, async (t) => {
+t.test('it exits with 1 if an agent has not read its messages', async (t) => {
   const { path, socketdir } = await configured(t)
   const script = command(t, path)
-  t.ok(await script.prints((lines) => lines.length === 1, 20_000))
+  t.ok(await script.prints((lines) => lines.length === 1))
   const program = `
     import { NCAgent } from '${sourceOf('telepathine/netcluster')}'
     await new NCAgent({ socketdir: process.argv[2] }).connect('A')
     console.log('connected')`
   const reader = new Script(t, await scriptFile(t, program), [socketdir])
-  t.ok(await reader.prints((lines) => lines.length === 1, 20_000), reader.stderr)
+  t.ok(await reader.prints((lines) => lines.length === 1), reader.stderr)
   reader.child.kill('SIGSTOP')
   const [sender, witness] = [new NCAgent({ socketdir }), new NCAgent({ socketdir })]
   await Promise.all([sender.connect('A'), witness.connect('A')])
@@ -71,14 +72,14 @@ t.test('it exits with 1 if an agent has not read its messages', { timeout: 50_00
   t.match(script.stderr, /^telepathine: up to \d+ messages were lost/)
 })
 
-t.test('it exits with 1 if another server has not confirmed its messages', { timeout: 50_000 }, async (t) => {
+t.test('it exits with 1 if another server has not confirmed its messages', async (t) => {
   const start = async (seeds: string[]) => {
     const socketdir = await socketFolder(t)
     const path = join(socketdir, 'config.json')
     const channels = { control: {}, A: { propagatetonet: true } }
     await writeFile(path, JSON.stringify({ socketdir, channels, seeds, port: await freePorts(1), ...onLoopback }))
     const script = command(t, path)
-    t.ok(await script.prints((lines) => lines.length === 1, 20_000), script.stderr)
+    t.ok(await script.prints((lines) => lines.length === 1), script.stderr)
     return { script, socketdir, address: script.lines[0]!.split(' ').at(-1)! }
   }
   const frozen = await start([])
@@ -93,17 +94,17 @@ t.test('it exits with 1 if another server has not confirmed its messages', { tim
   t.match(script.stderr, /did not confirm its last writes/)
 })
 
-t.test('SIGHUP reads the configuration again; a bad one changes nothing', { timeout: 50_000 }, async (t) => {
+t.test('SIGHUP reads the configuration again; a bad one changes nothing', async (t) => {
   const { path, write } = await configured(t)
   const script = command(t, path)
-  t.ok(await script.prints((lines) => lines.length === 1, 20_000))
+  t.ok(await script.prints((lines) => lines.length === 1))
   await write({ A: {} })
   script.child.kill('SIGHUP')
   await until(() => script.stderr.includes('\n'))
   t.match(script.stderr, /^telepathine: configuration: channels must be an object that includes control, got "A"\n$/)
   await write({ control: {}, B: {} })
   script.child.kill('SIGHUP')
-  t.ok(await script.prints((lines) => lines.length === 2, 20_000))
+  t.ok(await script.prints((lines) => lines.length === 2))
   t.match(script.lines[1], /^channels control, B in /)
   script.child.kill('SIGINT')
   t.equal(await script.ended, 0)

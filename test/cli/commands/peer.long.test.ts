@@ -15,22 +15,19 @@ import { telepathine } from '../fixtures/run.js'
 
 t.jobs = 2
 
-/** For a command to say something: each starts a process, and the machine may be busy. */
-const patienceMs = 120_000
-
 async function folder(t: Test): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'telepathine-peer-'))
   t.teardown(() => rm(path, { recursive: true, force: true }))
   return path
 }
 
-t.test('a peer says how to reach it, joins, and leaves in order', { timeout: 400_000 }, async (t) => {
+t.test('a peer says how to reach it, joins, and leaves in order', async (t) => {
   const other = await served(t)
   const port = await freePorts(1)
   const name = `127.0.0.1:${port}`
   const data = await folder(t)
   const script = new Script(t, 'lib/cli/main.ts', ['peer', `:${port}`, other.name, '--data', data])
-  t.ok(await script.prints((lines) => lines.includes(`+ ${other.name} is there`), patienceMs), script.stderr)
+  t.ok(await script.prints((lines) => lines.includes(`+ ${other.name} is there`)), script.stderr)
   t.equal(script.lines[0], `${name} is up`)
   t.match(script.stdout, `http://${name}/`)
   t.match(script.stdout, `telepathine peer <host:port> ${name}`)
@@ -43,7 +40,7 @@ t.test('a peer says how to reach it, joins, and leaves in order', { timeout: 400
   t.ok(existsSync(join(data, `127.0.0.1-${port}`, 'snapshot.json')))
 })
 
-t.test('a peer whose port is taken says so in one line', { timeout: 400_000 }, async (t) => {
+t.test('a peer whose port is taken says so in one line', async (t) => {
   const other = await served(t)
   const { code, stdout, stderr } = await telepathine(t, ['peer', other.name, '--data', await folder(t)])
   t.match(stderr, /^telepathine: [^\n]*EADDRINUSE[^\n]*\n$/)
@@ -51,7 +48,7 @@ t.test('a peer whose port is taken says so in one line', { timeout: 400_000 }, a
   t.equal(code, 1)
 })
 
-t.test('a peer that cannot have its queue or its keys ends before others see it', { timeout: 400_000 }, async (t) => {
+t.test('a peer that cannot have its queue or its keys ends before others see it', async (t) => {
   const data = await folder(t)
   await writeFile(join(data, 'file'), 'no key')
   const queue = `file:${data}/file`
@@ -69,7 +66,7 @@ t.test('a peer that cannot have its queue or its keys ends before others see it'
   t.strictSame(seen, [])
 })
 
-t.test('a peer that is still starting ends at the first signal', { timeout: 400_000 }, async (t) => {
+t.test('a peer that is still starting ends at the first signal', async (t) => {
   // takes the connection and says nothing
   const broker = createServer().listen(0, '127.0.0.1')
   await once(broker, 'listening')
@@ -83,7 +80,7 @@ t.test('a peer that is still starting ends at the first signal', { timeout: 400_
   t.equal(await script.ended, 0)
 })
 
-t.test('SIGTERM lets tasks finish that run here or were given through the peer', { timeout: 400_000 }, async (t) => {
+t.test('SIGTERM lets tasks finish that run here or were given through the peer', async (t) => {
   const data = await folder(t)
   await writeFiles(data, {
     'apps/zoo/slow.js': `process.on('message', (name) => {
@@ -98,15 +95,15 @@ t.test('SIGTERM lets tasks finish that run here or were given through the peer',
   new Dispatcher(other).serve('far', () => new Promise<void>((resolve) => (release = resolve)))
   const args = ['peer', `:${port}`, other.name, '--data', data, '--apps', join(data, 'apps'), '--preset', 'local']
   const script = new Script(t, 'lib/cli/main.ts', args)
-  t.ok(await script.prints((lines) => lines.includes(`+ ${other.name} is there`), patienceMs), script.stderr)
+  t.ok(await script.prints((lines) => lines.includes(`+ ${other.name} is there`)), script.stderr)
   await ask({ port }, '/apps/zoo/slow', { method: 'PUT', json: {} })
-  t.ok(await script.prints((lines) => lines.includes('* zoo/slow runs'), patienceMs), script.stderr)
+  t.ok(await script.prints((lines) => lines.includes('* zoo/slow runs')), script.stderr)
   const near = ask({ port }, '/apps/zoo/slow', { method: 'POST', json: 'one' })
   const far = ask({ port }, '/jobs/far', { method: 'POST', json: null })
-  t.ok(await script.prints((lines) => lines.includes('[zoo/slow] begins one'), patienceMs), script.stderr)
+  t.ok(await script.prints((lines) => lines.includes('[zoo/slow] begins one')), script.stderr)
   await until(() => release !== undefined)
   script.child.kill('SIGTERM')
-  t.ok(await script.prints((lines) => lines.some((line) => /^2 running.* 25 s/.test(line)), patienceMs), script.stderr)
+  t.ok(await script.prints((lines) => lines.some((line) => /^2 running.* 25 s/.test(line))), script.stderr)
   await writeFiles(data, { 'apps/zoo/one': '' })
   t.match(await near, { status: 200, json: 'one' })
   t.equal(script.child.exitCode, null)
@@ -115,19 +112,19 @@ t.test('SIGTERM lets tasks finish that run here or were given through the peer',
   t.equal(await script.ended, 0)
 })
 
-t.test('rejects a peer with another key, and both peers report it', { timeout: 400_000 }, async (t) => {
+t.test('rejects a peer with another key, and both peers report it', async (t) => {
   const port = await freePorts(2)
   const peer = async (at: number, key: string, ...seeds: string[]): Promise<Script> =>
     new Script(t, 'lib/cli/main.ts', ['peer', `:${at}`, ...seeds, '--no-apps', '--data', await folder(t)], {
       TELEPATHINE_NETWORK: key,
     })
   const [a, b] = [await peer(port, 'a'.repeat(43)), await peer(port + 1, `b${'a'.repeat(42)}`, `:${port}`)]
-  await until(() => /no network key in common/.test(a.stderr) && /no network key in common/.test(b.stderr), patienceMs)
+  await until(() => /no network key in common/.test(a.stderr) && /no network key in common/.test(b.stderr))
   // Datagrams may be refused before the connection. The first gets its own line, and this line counts the others.
   t.match(a.stderr, /^telepathine: rejected 127\.0\.0\.1:\d+: no network key in common( \(and \d+ more\))?$/m)
 })
 
-t.test('commands read and write what a peer knows', { timeout: 400_000 }, async (t) => {
+t.test('commands read and write what a peer knows', async (t) => {
   const peer = await served(t, { http: { token: 'long-secret' } })
   const { name } = peer
   const run = async (...args: string[]) => telepathine(t, args, { TELEPATHINE_TOKEN: 'long-secret' })
@@ -161,37 +158,33 @@ t.test('commands read and write what a peer knows', { timeout: 400_000 }, async 
   t.equal(peer.get('load'), undefined)
 })
 
-t.test(
-  'with --map, commands change a shared map at one peer and read it at another',
-  { timeout: 400_000 },
-  async (t) => {
-    const [one, other] = [await served(t), await served(t)]
-    other.addPeer(one.name)
-    const name = 'größe/1'
-    const map = other.map(name)
-    const run = async (...args: string[]) => telepathine(t, [...args, '--map', name])
-    const written = await Promise.all([run('set', one.name, 'a/b?', '{"n":1}'), run('set', one.name, 'mode', 'night')])
-    for (const result of written) t.strictSame(result, { code: 0, stdout: '', stderr: '' })
-    await until(() => map.size === 2, patienceMs)
-    t.strictSame(map.get('a/b?'), { n: 1 })
-    t.equal(one.get('mode'), undefined, 'the keys of the peer are not touched')
-    const [mode, keys, nothing, both] = await Promise.all([
-      run('get', other.name, 'mode'),
-      run('keys', other.name),
-      run('get', other.name, 'nothing'),
-      run('get', other.name, 'mode', '--peer', one.name),
-    ])
-    t.strictSame(mode, { code: 0, stdout: 'night\n', stderr: '' })
-    t.equal(keys.stdout, 'a/b?\nmode\n')
-    t.match(nothing, { code: 1, stdout: '', stderr: /has no key "nothing"/ })
-    t.match(both, { code: 2, stdout: '', stderr: /--peer.*cannot be used with.*--map/ })
-    t.equal((await run('set', other.name, 'mode', '--delete')).code, 0)
-    await until(() => !one.map(name).has('mode'), patienceMs)
-    t.strictSame([...one.map(name).keys()], ['a/b?'])
-  },
-)
+t.test('with --map, commands change a shared map at one peer and read it at another', async (t) => {
+  const [one, other] = [await served(t), await served(t)]
+  other.addPeer(one.name)
+  const name = 'größe/1'
+  const map = other.map(name)
+  const run = async (...args: string[]) => telepathine(t, [...args, '--map', name])
+  const written = await Promise.all([run('set', one.name, 'a/b?', '{"n":1}'), run('set', one.name, 'mode', 'night')])
+  for (const result of written) t.strictSame(result, { code: 0, stdout: '', stderr: '' })
+  await until(() => map.size === 2)
+  t.strictSame(map.get('a/b?'), { n: 1 })
+  t.equal(one.get('mode'), undefined, 'the keys of the peer are not touched')
+  const [mode, keys, nothing, both] = await Promise.all([
+    run('get', other.name, 'mode'),
+    run('keys', other.name),
+    run('get', other.name, 'nothing'),
+    run('get', other.name, 'mode', '--peer', one.name),
+  ])
+  t.strictSame(mode, { code: 0, stdout: 'night\n', stderr: '' })
+  t.equal(keys.stdout, 'a/b?\nmode\n')
+  t.match(nothing, { code: 1, stdout: '', stderr: /has no key "nothing"/ })
+  t.match(both, { code: 2, stdout: '', stderr: /--peer.*cannot be used with.*--map/ })
+  t.equal((await run('set', other.name, 'mode', '--delete')).code, 0)
+  await until(() => !one.map(name).has('mode'))
+  t.strictSame([...one.map(name).keys()], ['a/b?'])
+})
 
-t.test('what is said and set can be followed', { timeout: 400_000 }, async (t) => {
+t.test('what is said and set can be followed', async (t) => {
   const peer = await served(t)
   const hear = new Script(t, 'lib/cli/main.ts', ['hear', peer.name, 'order:*', '--count', '2'])
   const know = new Script(t, 'lib/cli/main.ts', ['know', peer.name, '--json'])
@@ -206,13 +199,13 @@ t.test('what is said and set can be followed', { timeout: 400_000 }, async (t) =
     hear.lines,
     Array.from({ length: 2 }, () => `${peer.name} order:new {"id":1}`),
   )
-  t.ok(await know.prints((lines) => lines.length > 0, patienceMs), know.stderr)
+  t.ok(await know.prints((lines) => lines.length > 0), know.stderr)
   t.strictSame(JSON.parse(know.lines[0] ?? ''), { peer: peer.name, key: 'key', value: { n: 1 }, expiresAt: null })
   know.child.kill('SIGINT')
   t.equal(await know.ended, 0, 'Ctrl-C is how it ends')
 })
 
-t.test('a command whose peer is not there says so, and one that follows it too', { timeout: 400_000 }, async (t) => {
+t.test('a command whose peer is not there says so, and one that follows it too', async (t) => {
   const port = await freePorts(1)
   const { code, stderr } = await telepathine(t, ['members', `:${port}`])
   t.equal(code, 1)
@@ -220,7 +213,7 @@ t.test('a command whose peer is not there says so, and one that follows it too',
   const peer = await served(t)
   const hear = new Script(t, 'lib/cli/main.ts', ['hear', peer.name])
   const telling = setInterval(() => peer.say('x'), 50)
-  t.ok(await hear.prints((lines) => lines.length > 0, patienceMs))
+  t.ok(await hear.prints((lines) => lines.length > 0))
   clearInterval(telling)
   await peer.stop()
   t.equal(await hear.ended, 1)
@@ -236,7 +229,7 @@ t.test('a peer that cannot create its data folder names the folder and the optio
 
 t.test(
   'peers meet through their database, take jobs, and never show its password',
-  { skip: noPostgres ?? false, timeout: 400_000 },
+  { skip: noPostgres ?? false },
   async (t) => {
     const server = await postgres()
     t.teardown(() => server.remove())
@@ -255,8 +248,8 @@ t.test(
       new Script(t, 'lib/cli/main.ts', ['peer', ...args, '--data', data, '--no-apps'], { ...env, ...more })
     const one = start([`auto:${port}`, '--queue-name', 'app'], { TELEPATHINE_QUEUE: server.url })
     const other = start([`auto:${port + 1}`, '--config', config])
-    t.ok(await one.prints((lines) => lines.includes(`+ ${second} is there`), patienceMs), one.stderr)
-    t.ok(await other.prints((lines) => lines.includes(`+ ${first} is there`), patienceMs), other.stderr)
+    t.ok(await one.prints((lines) => lines.includes(`+ ${second} is there`)), one.stderr)
+    t.ok(await other.prints((lines) => lines.includes(`+ ${first} is there`)), other.stderr)
 
     const sent = await telepathine(t, ['send', first, 'invoice', '--job', '--durable'], env)
     t.equal(sent.code, 0, sent.stderr)
@@ -264,7 +257,7 @@ t.test(
     t.match(listed.stdout, sent.stdout.trim(), listed.stderr)
 
     await server.kill()
-    await until(() => [one, other].every(({ stderr }) => stderr.includes('the queue postgres://')), patienceMs)
+    await until(() => [one, other].every(({ stderr }) => stderr.includes('the queue postgres://')))
     const shown: unknown[] = []
     for (const at of [port, port + 1]) {
       for (const path of ['/', '/queues', '/schedules', '/metrics', '/readyz', '/peers']) {

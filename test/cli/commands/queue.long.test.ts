@@ -1,4 +1,5 @@
 import t, { type Test } from 'tap'
+import { fileMs } from '../../fixtures/limits.js'
 import { served } from '../../http/fixtures/ask.js'
 import { queued } from '../../http/fixtures/queued.js'
 import { telepathine } from '../fixtures/run.js'
@@ -8,7 +9,7 @@ import { releasedPackage, releases } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 
 t.jobs = 2
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 
 const token = 'long-secret'
 

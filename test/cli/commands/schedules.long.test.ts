@@ -1,8 +1,9 @@
 import t from 'tap'
+import { fileMs } from '../../fixtures/limits.js'
 import { queued } from '../../http/fixtures/queued.js'
 import { telepathine } from '../fixtures/run.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 t.test('schedules are a table, and can be run, paused, resumed and removed', async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })

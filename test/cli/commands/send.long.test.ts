@@ -2,14 +2,13 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { fileMs } from '../../fixtures/limits.js'
 import { freePorts, Script } from '../../fixtures/script.js'
 import { ask, served } from '../../http/fixtures/ask.js'
 import { telepathine } from '../fixtures/run.js'
 
 t.jobs = 2
-t.setTimeout(120_000)
-
-const patienceMs = 40_000
+t.setTimeout(fileMs)
 
 async function folder(t: Test): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'telepathine-send-'))
@@ -21,7 +20,7 @@ async function folder(t: Test): Promise<string> {
 async function queued(t: Test, path: string, port: number, ...args: string[]) {
   const folders = ['--data', join(path, 'data'), '--queue', `file:${join(path, 'queue')}`]
   const script = new Script(t, 'lib/cli/main.ts', ['peer', `:${port}`, ...folders, ...args])
-  if (!(await script.prints((lines) => lines.includes(`127.0.0.1:${port} is up`), patienceMs))) t.fail(script.stderr)
+  if (!(await script.prints((lines) => lines.includes(`127.0.0.1:${port} is up`)))) t.fail(script.stderr)
   return script
 }
 

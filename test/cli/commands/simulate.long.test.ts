@@ -1,6 +1,7 @@
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { Script, tsx } from '../../fixtures/script.js'
+import { fileMs } from '../../fixtures/limits.js'
+import { Script, transpiled } from '../../fixtures/script.js'
 
 async function simulate(t: Test, ...args: string[]) {
   const script = new Script(t, 'lib/cli/main.ts', ['simulate', ...args])
@@ -8,8 +9,7 @@ async function simulate(t: Test, ...args: string[]) {
 }
 
 t.jobs = 2
-// each starts a process, on a machine that may be busy
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 
 t.test('it runs what is asked for and prints one object', async (t) => {
   const { code, stdout } = await simulate(t, 'chaos', '--peers', '3', '--seed', '9', '--steps', '20', '--json')
@@ -69,7 +69,7 @@ t.test('a process that never reports a large heap starts itself only once', asyn
   const preload = `require('node:v8').getHeapStatistics = () => ({ heap_size_limit: 1 })
     require('node:module').syncBuiltinESMExports()
     if (require('node:worker_threads').isMainThread && (process.env.CHAIN += '.').length > 2) process.exit(3)`
-  const loader = ['--require', join(t.testdir({ 'small.cjs': preload }), 'small.cjs'), ...tsx]
+  const loader = ['--require', join(t.testdir({ 'small.cjs': preload }), 'small.cjs'), ...transpiled]
   const args = ['simulate', 'converge', '--peers', '3']
   t.equal(await new Script(t, 'lib/cli/main.ts', args, { CHAIN: '' }, [], loader).ended, 0)
 })

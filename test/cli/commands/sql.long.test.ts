@@ -1,10 +1,11 @@
 import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { noPostgres, postgres, sql } from '../../queue/fixtures/postgres.js'
 import { telepathine } from '../fixtures/run.js'
 
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 
 t.test(
   'after the printed SQL and its grants, a role without DDL rights runs jobs',

@@ -7,7 +7,7 @@ import { telepathine } from '../fixtures/run.js'
 
 t.jobs = 2
 
-t.test('once: all that there is, as text and as JSON, and so without a terminal', { timeout: 60_000 }, async (t) => {
+t.test('once: all that there is, as text and as JSON, and so without a terminal', async (t) => {
   const peer = await served(t)
   const other = await served(t, { metadata: { evil: '\u001b[31m' } }, [peer.name])
   const work = new Dispatcher(other)
@@ -34,7 +34,7 @@ t.test('once: all that there is, as text and as JSON, and so without a terminal'
   t.match(told.workers, [{ service: 'wordcount', peer: other.name }])
 })
 
-t.test('what goes wrong is said in one line', { timeout: 60_000 }, async (t) => {
+t.test('what goes wrong is said in one line', async (t) => {
   const peer = await served(t, { http: { token: 'long-secret', private: true } })
   const [absent, stranger, friend] = await Promise.all([
     telepathine(t, ['top', ':1']),
@@ -48,7 +48,7 @@ t.test('what goes wrong is said in one line', { timeout: 60_000 }, async (t) => 
 
 const isLinux = process.platform === 'linux'
 
-t.test('in a terminal: live, through the loss of its peer, until q', { timeout: 60_000, skip: !isLinux }, async (t) => {
+t.test('in a terminal: live, through the loss of its peer, until q', { skip: !isLinux }, async (t) => {
   const peer = await served(t)
   // `script` of util-linux gives a terminal to what it runs
   const command = `stty rows 20 cols 90; ${process.execPath} --import tsx lib/cli/main.ts top ${peer.name}`
@@ -59,14 +59,14 @@ t.test('in a terminal: live, through the loss of its peer, until q', { timeout: 
     spawn('script', args, { stdio: 'inherit' }).on('exit', (code) => (process.exitCode = code ?? 1))`,
   )
   const script = new Script(t, inTerminal, [], { TERM: 'xterm' })
-  t.ok(await script.prints(() => script.stdout.includes('live'), 30_000), script.stderr)
+  t.ok(await script.prints(() => script.stdout.includes('live')), script.stderr)
   const other = await served(t, {}, [peer.name])
-  t.ok(await script.prints(() => script.stdout.includes(other.name), 20_000), 'a peer that joins is seen')
+  t.ok(await script.prints(() => script.stdout.includes(other.name)), 'a peer that joins is seen')
   await peer.stop()
-  t.ok(await script.prints(() => script.stdout.includes('trying again'), 20_000))
+  t.ok(await script.prints(() => script.stdout.includes('trying again')))
   await peer.start().ready()
   const before = script.stdout.length
-  t.ok(await script.prints(() => script.stdout.slice(before).includes('live'), 20_000), 'and it is there again')
+  t.ok(await script.prints(() => script.stdout.slice(before).includes('live')), 'and it is there again')
   script.child.stdin?.write('q')
   t.equal(await script.ended, 0)
   t.match(script.stdout, /\u001b\[\?1049h[^]*\u001b\[\?1049l/)

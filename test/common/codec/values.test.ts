@@ -8,6 +8,7 @@ import { TelepathineError } from '../../../lib/common/errors.js'
 import { decodeValue, encodeValue } from '../../../lib/common/codec/values.js'
 import { tune } from '../../fixtures/checks.js'
 import { holds } from '../../fixtures/holds.js'
+import { transpiled } from '../../fixtures/script.js'
 
 const bytesMax = 1 << 20
 
@@ -105,7 +106,7 @@ t.test('it does so too without the native addition of the decoder, as in the pac
     const texts = [61, 62, 300, 70_000].map((length) => '\\ufeff' + 'x'.repeat(length))
     const value = [texts, Object.fromEntries(texts.map((text) => [text, '\\ufeff' + text]))]
     console.log(JSON.stringify(decodeValue(encodeValue(value, 1e6))) === JSON.stringify(value))`
-  const args = ['--import', 'tsx', '--input-type=module', '-e', program]
+  const args = [...transpiled, '--input-type=module', '-e', program]
   t.equal((await promisify(execFile)(process.execPath, args)).stdout, 'true\n')
 })
 

@@ -13,15 +13,15 @@ import * as telepathine from '../../../lib/index.js'
 import * as telepathineWork from '../../../lib/work/index.js'
 import { signedApp } from '../../apps/fixtures/hosts.js'
 import { deployKeys } from '../../apps/fixtures/keys.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { firstRelease, releasedModule, releasedPackage, releases } from '../../fixtures/release.js'
-import { childEnv, tsx } from '../../fixtures/script.js'
+import { childEnv, transpiled } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { World } from '../../fixtures/world.js'
 import { noPostgres, postgres, runClient } from '../../queue/fixtures/postgres.js'
 import { copyOf, unwritten, written } from '../fixtures/written.js'
 
-// builds of three releases, and a PostgreSQL
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 /** Whether a release is 1.2.0 or later: it has PostgreSQL, entities and schedules with ids. */
 const isLater = ({ commit }: { commit: string }): boolean => releases.slice(2).some((each) => each.commit === commit)
@@ -166,11 +166,14 @@ for (const { version, commit } of releases.filter(isLater)) {
 }
 
 for (const { version, commit } of releases) {
-  t.test(`release ${version} runs jobs that the sources stored in a folder`, { timeout: 60_000 }, async (t) => {
+  t.test(`release ${version} runs jobs that the sources stored in a folder`, async (t) => {
     const folder = t.testdir()
     const writer = join(import.meta.dirname, '../../fixtures/queue-writer.ts')
     const sources = join(import.meta.dirname, '../../../lib')
-    const child = spawn(process.execPath, [...tsx, writer, sources, folder], { env: childEnv(), stdio: 'inherit' })
+    const child = spawn(process.execPath, [...transpiled, writer, sources, folder], {
+      env: childEnv(),
+      stdio: 'inherit',
+    })
     await once(child, 'exit')
     const before = join(await releasedPackage(commit), 'dist/lib')
     const old = (await import(join(before, 'index.js'))) as typeof telepathine
@@ -180,7 +183,7 @@ for (const { version, commit } of releases) {
 }
 
 for (const { version, commit } of releases) {
-  t.test(`release ${version} reads the files that the sources write`, { timeout: 60_000 }, async (t) => {
+  t.test(`release ${version} reads the files that the sources write`, async (t) => {
     const old = {
       ...(await releasedModule<{ Snapshot: typeof Snapshot }>(commit, 'host', 'snapshot.js')),
       ...(await releasedModule<Record<'Trust' | 'ManifestVerifier', Verifier>>(commit, 'apps', 'manifest.js')),

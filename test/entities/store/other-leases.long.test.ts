@@ -5,10 +5,11 @@ import { deferred } from '../../../lib/common/async/wait.js'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
 import { Dispatcher, openQueue, type Queue } from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, postgres, sql } from '../../queue/fixtures/postgres.js'
 
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 t.jobs = 4
 
 const Counter = defineEntity('counter', { state: () => ({ n: 0 }), methods: { add: (entity) => ++entity.state.n } })
@@ -69,7 +70,7 @@ t.test('a host leaves the lease of a running namesake alone, reports it, and tak
   await old.tea.add()
   const next = await host(t, queue, 2_000, old.peer.port, { ...container, ...logging(lines) })
   await t.rejects(next.tea.add(), { code: 'ERR_TIMEOUT', maybeExecuted: false })
-  await until(() => lines.some((line) => line.includes(`is also named ${old.peer.name}`)), 20_000)
+  await until(() => lines.some((line) => line.includes(`is also named ${old.peer.name}`)))
   t.equal(await old.tea.add(), 2)
   await old.peer.stop()
   t.equal(await next.tea.add(), 3)
@@ -100,7 +101,7 @@ t.test('on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     const lines: string[] = []
     const copyUrl = Object.assign(new URL(url), { pathname: '/copy' }).href
     const copy = await host(t, await openQueue(copyUrl), 25_000, 0, logging(lines), [original.peer.name])
-    await until(() => lines.some((line) => line.includes('another copy of its database')), 20_000)
+    await until(() => lines.some((line) => line.includes('another copy of its database')))
     t.equal(await copy.tea.add(), 3)
   })
 
@@ -114,7 +115,7 @@ t.test('on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     serve(old, 'old')
     const token = await old.work.enqueue('job', true)
     const held = old.queue.lock('lock', () => (runs.push('lock'), released))
-    await until(() => runs.length === 2, 20_000)
+    await until(() => runs.length === 2)
     const next = await host(t, await openQueue(url), 25_000, old.peer.port, container)
     serve(next, 'next')
     await next.work.outcome(await next.work.enqueue('job', false))

@@ -1,7 +1,8 @@
 import t from 'tap'
+import { fileMs } from '../../fixtures/limits.js'
 import { explore, rules, type Rules } from './fixtures/model.js'
 
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
 /** Each peer lists any of the two others. The rules treat all peers alike, so one layout stands for its renamings. */
 function layouts(): number[][] {

@@ -1,10 +1,10 @@
 import t from 'tap'
 import { releaseIn } from '../../../simulation/release.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { Cluster, Peer } from '../fixtures/cluster.js'
 
-// the first run builds the released package
-t.setTimeout(390_000)
+t.setTimeout(fileMs)
 
 for (const { version, commit } of besideReleases) {
   t.test(`a new peer has joined a cluster of ${version} when it holds all keys`, async (t) => {

@@ -2,10 +2,10 @@ import t, { type Test } from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { mixedReleases, releaseIn } from '../../../simulation/release.js'
 import { Simulation } from '../../../simulation/simulation.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { besideReleases, firstRelease, type PublishedRelease, releasedPackage } from '../../fixtures/release.js'
 
-// slow on a busy machine
-t.setTimeout(390_000)
+t.setTimeout(fileMs)
 
 /**
  * Peers of two releases join, stall and say events for present peers, over a network that loses datagrams. The

@@ -6,11 +6,11 @@ import t from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { sample } from '../../../lib/work/routing/selection.js'
 import { bundle } from '../../fixtures/bundle.js'
+import { waitMs } from '../../fixtures/limits.js'
 import { freePorts, Script, top } from '../../fixtures/script.js'
 import { Ledger, type Accepted } from '../fixtures/ledger.js'
 
 const [seed = 1, rounds = 1] = process.argv.slice(2).map(Number)
-const patienceMs = 60_000
 const roles = ['agent', 'agent', 'mapper', 'mapper'] as const
 const faults = [
   ['agent', 'SIGTERM'],
@@ -43,7 +43,7 @@ t.test(
       const name = `${roles[i]}${started++}`
       const args = [roles[i], name, random.below(2 ** 31), folder, firstPort + i, ...addresses.toSpliced(i, 1)]
       const script = new Script(t, memberPath, args.map(String), {}, [], [])
-      if (!(await script.prints((lines) => lines.includes('ready'), patienceMs))) throw new Error(script.stderr)
+      if (!(await script.prints((lines) => lines.includes('ready')))) throw new Error(script.stderr)
       return { name, script }
     }
     const members = await Promise.all(roles.map((_, i) => start(i)))
@@ -58,7 +58,7 @@ t.test(
     const settle = async (isDue: (accepted: Accepted) => boolean = () => true): Promise<void> => {
       const isExcused = ({ mapper, isHandedOver }: Accepted): boolean => killed.has(mapper) && !isHandedOver
       let open = new Ledger(folder).accepted.filter((each) => isDue(each) && !isExcused(each))
-      for (const endAt = Date.now() + patienceMs; ; await sleep(200)) {
+      for (const endAt = Date.now() + waitMs; ; await sleep(200)) {
         const ledger = new Ledger(folder)
         open = open.filter((each) => !ledger.isSettled(each))
         if (open.length === 0) return

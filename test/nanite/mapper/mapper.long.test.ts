@@ -2,12 +2,12 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { Mapper } from '../../../lib/nanite/index.js'
+import { fileMs, waitMs } from '../../fixtures/limits.js'
 import { Script } from '../../fixtures/script.js'
 
 const agentPath = join(import.meta.dirname, '../fixtures/agent.ts')
-const patienceMs = 40_000
 
-t.setTimeout(180_000)
+t.setTimeout(fileMs)
 
 t.test('a killed process is reported as missing, and chosen again when it is back', async (t) => {
   const peer = await new Telepathine(0).start().ready()
@@ -48,13 +48,13 @@ async function follower(t: Test, peer: Telepathine): Promise<Telepathine> {
 
 async function agent(t: Test, port: number, peer: Telepathine): Promise<Script & { name: string }> {
   const script = new Script(t, agentPath, [String(port), peer.name])
-  if (!(await script.prints((lines) => lines.length > 0, patienceMs))) throw new Error(script.stderr)
+  if (!(await script.prints((lines) => lines.length > 0))) throw new Error(script.stderr)
   return Object.assign(script, { name: script.lines[0] ?? '' })
 }
 
 /** Resolves when a mapper knows this number of agents. */
 async function reaches(mapper: Mapper, count: number): Promise<void> {
-  const until = Date.now() + patienceMs
+  const until = Date.now() + waitMs
   while (mapper.agents().length !== count) {
     if (Date.now() > until) throw new Error(`${mapper.agents().length} agents rather than ${count}`)
     await new Promise((resolve) => setTimeout(resolve, 10))

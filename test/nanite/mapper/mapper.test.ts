@@ -8,7 +8,6 @@ import { Mock, SimulatedAgents } from '../fixtures/simulated-agents.js'
 import { long } from '../../fixtures/long.js'
 
 long('each request has one outcome in time, while agents are killed and return under load', async (t) => {
-  t.setTimeout(180_000)
   const agents = 20
   const seconds = 6
   const sim = new Simulation({ peers: agents + 2 })

@@ -4,12 +4,12 @@ import { Script } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { TestAgent, socketFolder } from '../fixtures/channels.js'
 
-t.test('agents reconnect to a restarted server, and every lost message is reported', { timeout: 50_000 }, async (t) => {
+t.test('agents reconnect to a restarted server, and every lost message is reported', async (t) => {
   const socketdir = await socketFolder(t)
   const first = new Script(t, 'test/netcluster/fixtures/server.ts', [socketdir])
-  t.ok(await first.prints((lines) => lines.includes('ready'), 20_000))
+  t.ok(await first.prints((lines) => lines.includes('ready')))
   const second = new Script(t, 'test/netcluster/fixtures/server.ts', [socketdir, 'wait'])
-  t.ok(await second.prints((lines) => lines.includes('waiting'), 20_000))
+  t.ok(await second.prints((lines) => lines.includes('waiting')))
 
   const [one, two] = [new NCAgent({ socketdir }), new NCAgent({ socketdir })]
   await Promise.all([one.connect('A'), two.connect('A')])
@@ -27,7 +27,7 @@ t.test('agents reconnect to a restarted server, and every lost message is report
   await first.ended
   const downSince = Date.now()
   second.child.stdin?.write('go\n')
-  t.ok(await second.prints((lines) => lines.includes('ready'), 10_000))
+  t.ok(await second.prints((lines) => lines.includes('ready')))
   const upSince = Date.now()
   await back
   t.comment(`down for ${upSince - downSince} ms, agents back ${Date.now() - upSince} ms after that`)

@@ -1,7 +1,7 @@
 import { execFile, spawnSync } from 'node:child_process'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { scriptFile, sourceOf, top } from '../../fixtures/script.js'
+import { scriptFile, sourceOf, top, transpiled } from '../../fixtures/script.js'
 import { socketFolder } from '../fixtures/channels.js'
 
 const hasNamespaces = spawnSync('unshare', ['--net', 'ip', 'link', 'add', 'a', 'type', 'veth']).status === 0
@@ -23,7 +23,7 @@ t.test('a server that starts before its machine has an address moves to it', { s
     console.log(server.address)
     await server.stop()`,
   )
-  const command = ['--net', process.execPath, '--import', 'tsx', file]
+  const command = ['--net', process.execPath, ...transpiled, file]
   const { stdout } = await promisify(execFile)('unshare', command, { cwd: top, timeout: 25_000 })
   t.match(stdout, /^127\.0\.0\.1:\d+\n10\.9\.9\.1:\d+\n$/)
 })

@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { seededRandom, shuffle } from '../../../lib/common/pure/random.js'
 import type * as netcluster from '../../../lib/netcluster/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { Program } from '../../fixtures/program.js'
 import { besideReleases, presentPackage, releasedPackage } from '../../fixtures/release.js'
 import { freePorts } from '../../fixtures/script.js'
@@ -14,7 +15,7 @@ import { socketFolder, TestAgent } from '../fixtures/channels.js'
 const present = await presentPackage(t)
 const run = await Program.of(t, join(import.meta.dirname, '../fixtures/part.ts'))
 t.jobs = 4
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
 async function starter(t: Test): Promise<[(role: string) => Promise<Program>, socketdir: string]> {
   const socketdir = await socketFolder(t)
@@ -51,74 +52,68 @@ async function fence(sender: Program, receivers: readonly Program[], first: numb
 const onLoopback = { listen: '127.0.0.1:0', addr: '239.255.44.54', dumpnet: false }
 
 const seed = Number(process.env['SEED'] ?? 1)
-void t.test(
-  `each message arrives or is reported, while parts stop, die and stand still (seed ${seed})`,
-  {
-    timeout: 600_000,
-  },
-  async (t) => {
-    const [start] = await starter(t)
-    const random = seededRandom(seed)
-    const faults = ['server SIGTERM', 'server SIGKILL', 'sender SIGTERM', 'sender SIGKILL']
-    let server = await start('server')
-    let [sender, ...receivers] = (await Promise.all([start('A'), start('B'), start('C')])) as [Program, ...Program[]]
-    let plan: string[] = []
-    for (let round = 0, first = 0; round < Number(process.env['ROUNDS'] ?? faults.length); round++) {
-      if (plan.length === 0) plan = shuffle(random, [...faults])
-      const [victim, signal] = plan.pop()!.split(' ') as [string, NodeJS.Signals]
-      const [count, bytes] = [1_000 + random.below(2_000), 1_000 + random.below(10_000)]
-      const missedBefore = receivers.map(missedBy)
-      const connections = receivers.map((receiver) => receiver.stdout.split('up\n').length - 1)
-      const emitter = sender
-      const index = random.below(2)
-      const [busy, other] = [receivers[index]!, receivers[1 - index]!]
-      busy.child.kill('SIGSTOP')
-      sender.order('emit', first, count, bytes)
-      await sender.logs(`emitted ${first} `)
-      // Before or after the server has stopped waiting for the busy receiver.
-      const awaited = `heard ${first + (victim === 'server' ? random.below(count) : 0)}\n`
-      await until(() => other.stdout.includes(awaited) || missedBy(other) > missedBefore[1 - index]!)
-      const ending = victim === 'server' ? server : sender
-      ending.child.kill(signal)
-      await sleep(random.below(200))
-      busy.child.kill('SIGCONT')
-      await ending.ended
-      if (victim === 'server') {
-        // A receiver that is away is promised nothing, so the sender waits for both.
-        sender.child.kill('SIGSTOP')
-        server = await start('server')
-        await Promise.all(receivers.map((receiver, i) => receiver.logs('up\n', connections[i]! + 1)))
-        sender.child.kill('SIGCONT')
-      } else sender = await start('A')
+void t.test(`each message arrives or is reported, while parts stop, die and stand still (seed ${seed})`, async (t) => {
+  const [start] = await starter(t)
+  const random = seededRandom(seed)
+  const faults = ['server SIGTERM', 'server SIGKILL', 'sender SIGTERM', 'sender SIGKILL']
+  let server = await start('server')
+  let [sender, ...receivers] = (await Promise.all([start('A'), start('B'), start('C')])) as [Program, ...Program[]]
+  let plan: string[] = []
+  for (let round = 0, first = 0; round < Number(process.env['ROUNDS'] ?? faults.length); round++) {
+    if (plan.length === 0) plan = shuffle(random, [...faults])
+    const [victim, signal] = plan.pop()!.split(' ') as [string, NodeJS.Signals]
+    const [count, bytes] = [1_000 + random.below(2_000), 1_000 + random.below(10_000)]
+    const missedBefore = receivers.map(missedBy)
+    const connections = receivers.map((receiver) => receiver.stdout.split('up\n').length - 1)
+    const emitter = sender
+    const index = random.below(2)
+    const [busy, other] = [receivers[index]!, receivers[1 - index]!]
+    busy.child.kill('SIGSTOP')
+    sender.order('emit', first, count, bytes)
+    await sender.logs(`emitted ${first} `)
+    // Before or after the server has stopped waiting for the busy receiver.
+    const awaited = `heard ${first + (victim === 'server' ? random.below(count) : 0)}\n`
+    await until(() => other.stdout.includes(awaited) || missedBy(other) > missedBefore[1 - index]!)
+    const ending = victim === 'server' ? server : sender
+    ending.child.kill(signal)
+    await sleep(random.below(200))
+    busy.child.kill('SIGCONT')
+    await ending.ended
+    if (victim === 'server') {
+      // A receiver that is away is promised nothing, so the sender waits for both.
+      sender.child.kill('SIGSTOP')
+      server = await start('server')
+      await Promise.all(receivers.map((receiver, i) => receiver.logs('up\n', connections[i]! + 1)))
+      sender.child.kill('SIGCONT')
+    } else sender = await start('A')
 
-      const fences = await fence(sender, receivers, first + count)
-      const undelivered = new Set(numbers(emitter, 'undelivered'))
-      const heard = receivers.map((receiver) => numbers(receiver, 'heard').filter((n) => n >= first))
-      // A killed sender cannot report the messages that it had not passed on.
-      const isKilled = victim === 'sender' && signal === 'SIGKILL'
-      const last = isKilled ? Math.max(...heard.flat().filter((n) => n < first + count)) : Infinity
-      heard.forEach((got, i) => {
-        const arrived = new Set(got)
-        const absent = range(first, count + fences).filter((n) => !arrived.has(n))
-        const unreported = absent.filter((n) => !undelivered.has(n) && n <= last)
-        const missed = missedBy(receivers[i]!) - missedBefore[i]!
-        const what = `round ${round}, ${signal} to the ${victim}, receiver ${i}`
-        t.ok(
-          got.every((n, at) => at === 0 || n > got[at - 1]!),
-          `${what}: once, and in order`,
-        )
-        const counts = `${got.length} heard, ${absent.length} absent, ${unreported.length} not undelivered`
-        t.ok(unreported.length <= missed && missed <= absent.length, `${what}: ${counts}, ${missed} missed`)
-      })
-      first += count + fences
-      if (random.unit() < 0.5) {
-        busy.child.kill(random.unit() < 0.5 ? 'SIGTERM' : 'SIGKILL')
-        await busy.ended
-        receivers = receivers.with(index, await start(index === 0 ? 'B' : 'C'))
-      }
+    const fences = await fence(sender, receivers, first + count)
+    const undelivered = new Set(numbers(emitter, 'undelivered'))
+    const heard = receivers.map((receiver) => numbers(receiver, 'heard').filter((n) => n >= first))
+    // A killed sender cannot report the messages that it had not passed on.
+    const isKilled = victim === 'sender' && signal === 'SIGKILL'
+    const last = isKilled ? Math.max(...heard.flat().filter((n) => n < first + count)) : Infinity
+    heard.forEach((got, i) => {
+      const arrived = new Set(got)
+      const absent = range(first, count + fences).filter((n) => !arrived.has(n))
+      const unreported = absent.filter((n) => !undelivered.has(n) && n <= last)
+      const missed = missedBy(receivers[i]!) - missedBefore[i]!
+      const what = `round ${round}, ${signal} to the ${victim}, receiver ${i}`
+      t.ok(
+        got.every((n, at) => at === 0 || n > got[at - 1]!),
+        `${what}: once, and in order`,
+      )
+      const counts = `${got.length} heard, ${absent.length} absent, ${unreported.length} not undelivered`
+      t.ok(unreported.length <= missed && missed <= absent.length, `${what}: ${counts}, ${missed} missed`)
+    })
+    first += count + fences
+    if (random.unit() < 0.5) {
+      busy.child.kill(random.unit() < 0.5 ? 'SIGTERM' : 'SIGKILL')
+      await busy.ended
+      receivers = receivers.with(index, await start(index === 0 ? 'B' : 'C'))
     }
-  },
-)
+  }
+})
 
 for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
   void t.test(`a receiver that stands still beyond a ${signal} of the server learns how much it missed`, async (t) => {

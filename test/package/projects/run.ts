@@ -42,7 +42,7 @@ async function next(): Promise<void> {
   const web = spawn(process.execPath, ['server.js'], { cwd: image, env: { ...env, ...address }, stdio: 'inherit' })
   try {
     const url = `http://127.0.0.1:${port}/job`
-    await until(() => fetch(url).then(Boolean, () => false), 60_000)
+    await until(() => fetch(url).then(Boolean, () => false))
     assert.equal(await (await fetch(url, { method: 'POST' })).text(), '42')
     console.log('the standalone build has run a job')
   } finally {

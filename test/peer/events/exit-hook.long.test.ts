@@ -1,10 +1,11 @@
 /** Commands that write and call `process.exit()` in the same turn. */
 import t, { type Test } from 'tap'
 import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { freePorts, Script, scriptFile, sourceOf } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 const waitedMark = 'the exit took a second'
 
@@ -114,7 +115,7 @@ async function runBesidePaused(t: Test, options: TelepathineOptions, code: strin
     console.log((await new Telepathine(0, [], ${JSON.stringify(options)}).start().joined()).name)`,
   )
   const server = new Script(t, file)
-  await until(() => server.lines.length > 0, 60_000)
+  await until(() => server.lines.length > 0)
   return runCommand(
     t,
     server.lines[0]!,

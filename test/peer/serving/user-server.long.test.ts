@@ -14,12 +14,12 @@ import { Server as IOServer } from 'socket.io'
 import { io as connectIO } from 'socket.io-client'
 import t, { type Test } from 'tap'
 import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { guideConfig, runProxy, without } from '../../fixtures/proxy.js'
-import { freePorts } from '../../fixtures/script.js'
+import { freePorts, transpiled } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 
-// many processes, one after the other
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
 const root = join(import.meta.dirname, '../../..')
 
@@ -50,7 +50,7 @@ async function run(t: Test, name: keyof typeof changes, seed?: number) {
     }
     code += added
   }
-  const args = ['--import', 'tsx', '--input-type=module', '-e', code]
+  const args = [...transpiled, '--input-type=module', '-e', code]
   const env = { ...process.env, PORT: '0', SEEDS: `127.0.0.1:${seed}` }
   const child = spawn(process.execPath, args, { cwd: root, env, stdio: ['ignore', 'pipe', 'inherit'] })
   t.teardown(() => child.kill('SIGKILL'))
@@ -103,7 +103,7 @@ t.test('a Socket.IO application becomes a peer by a few changed lines', (t) => {
 t.test('workers of node:cluster with the same port are refused', async (t) => {
   const resultsOf = async (mode: string): Promise<string[]> => {
     const file = join(import.meta.dirname, '../fixtures/workers.js')
-    const args = ['--import', 'tsx', file, String(await freePorts(1)), mode]
+    const args = [...transpiled, file, String(await freePorts(1)), mode]
     const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
     const [line] = (await once(createInterface(child.stdout), 'line')) as [string]
     await once(child, 'exit')

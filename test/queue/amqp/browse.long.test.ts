@@ -1,10 +1,11 @@
 import t from 'tap'
+import { fileMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { job } from '../fixtures/broker.js'
 import { persistMs, engine, receiving, receiveOne } from '../fixtures/consumers.js'
 import { missing, rabbit } from '../fixtures/servers.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 const skip = missing('rabbitmq-server') ?? false
 
@@ -32,7 +33,7 @@ t.test('queues with a policy that limits deliveries', { skip }, async (t) => {
     for (let attempt = 1; attempt <= 4; attempt++) {
       const worker = await engine(t, server.url, 'limited')
       const received = await receiving(worker, 'lost')
-      await until(() => received.length > 0, persistMs)
+      await until(() => received.length > 0)
       t.equal(received[0]?.attempt, attempt)
       await worker.close()
     }

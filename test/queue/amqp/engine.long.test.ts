@@ -7,13 +7,13 @@ import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import { AMQPEngine, open } from '../../../lib/queue/amqp/engine.js'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { Broker, job } from '../fixtures/broker.js'
 import { persistMs, receiving } from '../fixtures/consumers.js'
 import { missing, rabbit } from '../fixtures/servers.js'
 
-// most tests create queues, which takes 1.5 s each time
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 const skip = missing('rabbitmq-server') ?? false
 
@@ -31,13 +31,11 @@ async function silentServer(t: Test): Promise<{ url: string; next: () => Promise
 
 /** Repeats an operation until it succeeds. */
 async function succeeds(operation: () => Promise<unknown>): Promise<void> {
-  await until(
-    () =>
-      operation().then(
-        () => true,
-        () => false,
-      ),
-    120_000,
+  await until(() =>
+    operation().then(
+      () => true,
+      () => false,
+    ),
   )
 }
 
@@ -226,7 +224,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     const consumer = await one.consume('s', 1, (delivery) => void one.bury(delivery, Uint8Array.of(1)))
     await one.add(job('replaced', 's'))
     let known: Uint8Array | undefined
-    await until(async () => (known = await one.outcome('replaced')) !== undefined, persistMs)
+    await until(async () => (known = await one.outcome('replaced')) !== undefined)
     await consumer.stop()
     const held: (() => void)[] = []
     broker.pass = (message, deliver) => {
@@ -318,7 +316,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
         (why: unknown) => why,
       )
       return error !== undefined
-    }, persistMs)
+    })
     t.match(error, { code: 'ERR_QUEUE', message: /accepts no messages: .*disk/ })
     await t.rejects(one.outcome('none'), { code: 'ERR_QUEUE' })
     await t.rejects(one.putBlob('full', new Uint8Array(1_000_000), false), { code: 'ERR_QUEUE' })
@@ -391,7 +389,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     await until(() => received.length === 2)
     const settledAt = performance.now()
     await brief.finish(received.find(({ token }) => token === 'k') as Delivery, new Uint8Array(1))
-    await until(async () => (await brief.add(job('k', 's', true))) === 'stored', persistMs)
+    await until(async () => (await brief.add(job('k', 's', true))) === 'stored')
     // only a lower bound, which a stall of this process cannot break
     t.ok(performance.now() - settledAt >= keepMs, 'not earlier')
     await until(() => received.length === 3)
@@ -431,10 +429,10 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     await one.add(job('patient', 's'))
     // the connection is lost before `isCurrent` is called
     for (let times = 1; times <= 4; times++) {
-      await until(() => received.length === times, persistMs)
+      await until(() => received.length === times)
       await broker.model?.close()
     }
-    await until(() => received.length === 5, persistMs)
+    await until(() => received.length === 5)
     t.ok((received[4] as Delivery).attempt <= 2, 'four returns count as one attempt')
   })
 
@@ -442,7 +440,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     const { engine: one } = await engine(t)
     const received = await receiving(one, 's', 1_000_000)
     await one.add(job('one of many', 's'))
-    await until(() => received.length > 0, persistMs)
+    await until(() => received.length > 0)
     t.equal(received[0]?.token, 'one of many')
   })
 })

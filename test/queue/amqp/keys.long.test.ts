@@ -1,12 +1,13 @@
 import { once } from 'node:events'
 import t from 'tap'
 import type { Delivery } from '../../../lib/queue/engine.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { job } from '../fixtures/broker.js'
 import { persistMs, engine, receiving, receiveOne } from '../fixtures/consumers.js'
 import { missing, rabbit } from '../fixtures/servers.js'
 
-t.setTimeout(380_000)
+t.setTimeout(fileMs)
 
 const skip = missing('rabbitmq-server') ?? false
 
@@ -24,12 +25,12 @@ t.test('keys of jobs', { skip }, async (t) => {
     const after = await engine(t, server.url, 'keep', 90_000)
     t.match(await warned, [{ message: /RabbitMQ drops outcomes after 60s/ }])
     const second = await receiving(after, 's')
-    await until(() => second.length > 0, persistMs)
+    await until(() => second.length > 0)
     t.equal(second[0]?.attempt, 2)
     await after.finish(second[0] as Delivery, Uint8Array.of(1))
     await after.add(job('nightly', 's', true))
     await after.add(job('other', 's'))
-    await until(() => second.length > 1, persistMs)
+    await until(() => second.length > 1)
     t.equal(second[1]?.token, 'other', 'the key is still known')
   })
 
@@ -66,7 +67,7 @@ t.test('keys of jobs', { skip }, async (t) => {
     const received = await receiving(staying, 's', 1)
     for (const token of ['one', 'two', 'three']) await staying.add(job(token, 's'))
     for (let count = 1; count <= 3; count++) {
-      await until(() => received.length === count, persistMs)
+      await until(() => received.length === count)
       const [delivery] = received.slice(-1)
       if (delivery !== undefined) await staying.finish(delivery, Uint8Array.of(1))
     }
@@ -75,7 +76,7 @@ t.test('keys of jobs', { skip }, async (t) => {
       ['one', 'two', 'three'],
     )
     await third.start()
-    await until(() => received.length > 3, persistMs)
+    await until(() => received.length > 3)
     t.match(received[3], { token: 'waiting', attempt: 1 })
   })
 })

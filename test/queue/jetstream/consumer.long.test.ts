@@ -4,11 +4,12 @@ import t, { type Test } from 'tap'
 import type { Delivery } from '../../../lib/queue/engine.js'
 import { JetStreamEngine } from '../../../lib/queue/jetstream/engine.js'
 import { encodeOutcome } from '../../../lib/work/jobs/job.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { job } from '../fixtures/broker.js'
 import { missing, nats } from '../fixtures/servers.js'
 
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 
 const result = { form: 0, bytes: new Uint8Array(1), blob: undefined } as const
 const done = encodeOutcome({ isDone: true, peer: 'p', attempt: 1, result })
@@ -80,7 +81,7 @@ t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, asyn
     const callback = (_: unknown, ack: Msg): void => void (looks += Number(ack.string().startsWith('-NAK')))
     nc.subscribe('$JS.ACK.busy_jobs.>', { callback })
     await engine.consume('s', 1, (delivery) => taken.push(delivery))
-    await until(() => taken.length === 1 || looks > waiters * 3, 100_000)
+    await until(() => taken.length === 1 || looks > waiters * 3)
     t.strictSame(
       taken.map(({ token }) => token),
       ['ready'],

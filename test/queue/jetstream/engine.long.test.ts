@@ -6,14 +6,14 @@ import t, { type Test } from 'tap'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
 import { JetStreamEngine, open } from '../../../lib/queue/jetstream/engine.js'
 import { openQueue } from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { runTicks } from '../../work/fixtures/ticks.js'
 import { missing, nats } from '../fixtures/servers.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 const skip = missing('nats-server') ?? false
-const patienceMs = 60_000
 
 /** Stops a process, and waits until it has stopped. */
 function halt(pid: number): Promise<void> {
@@ -47,7 +47,7 @@ t.test('schedules on JetStream', { skip }, async (t) => {
     await until(async () => {
       t.match(await engine.records?.all(), [{ name: 'r', bytes: Uint8Array.of(1) }])
       return taken.length > 0
-    }, patienceMs)
+    })
     t.strictSame(
       taken.map(({ token, bytes }) => [token, [...bytes]]),
       [['j', [2]]],
@@ -263,11 +263,11 @@ t.test('an engine on JetStream', { skip }, async (t) => {
       const found = await jsm.streams.getMessage('forgotten_leases', { last_by_subj: lease }).catch(() => null)
       return found === null ? '' : Buffer.from(found.data).toString()
     }
-    await until(async () => (await published()).startsWith('$JS.ACK.'), patienceMs)
+    await until(async () => (await published()).startsWith('$JS.ACK.'))
     const before = await published()
     await server.kill()
     await server.start()
-    await until(async () => (await published()) !== '', patienceMs)
+    await until(async () => (await published()) !== '')
     t.equal(await published(), before)
     await holder.finish(delivery, new Uint8Array(1))
     const later = await engine(t, 'forgotten')
@@ -335,7 +335,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.equal(delivery.attempt, 1)
     await delaying.finish(delivery, done)
     const hops = async (): Promise<number> => (await jsm.streams.info('kept_hops')).state.messages
-    await until(async () => (await hops()) === 0, patienceMs)
+    await until(async () => (await hops()) === 0)
   })
 
   await t.test('the end of the connection is reported unless the engine was closed', async (t) => {
@@ -402,7 +402,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
       ['other', 0],
     ])
     t.equal(await counting.revive('dead-1'), true)
-    await until(async () => (await counting.dead('s', 9)).at(-1)?.token === 'dead-1', patienceMs)
+    await until(async () => (await counting.dead('s', 9)).at(-1)?.token === 'dead-1')
     t.strictSame(
       await count(),
       [

@@ -5,9 +5,10 @@ import type { NewJob } from '../../../lib/queue/engine.js'
 import { Messages } from '../../../lib/queue/jetstream/messages.js'
 import { StreamRecords } from '../../../lib/queue/jetstream/records.js'
 import { Streams } from '../../../lib/queue/jetstream/streams.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { missing, nats } from '../fixtures/servers.js'
 
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 
 const job = (token: string): NewJob => ({
   token,

@@ -4,12 +4,13 @@ import t, { type Test } from 'tap'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
 import { open } from '../../../lib/queue/jetstream/engine.js'
 import { openQueue } from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { runTicks } from '../../work/fixtures/ticks.js'
 import { natsCluster } from '../fixtures/nats-cluster.js'
 import { missing, nats } from '../fixtures/servers.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 const skip = missing('nats-server') ?? false
 const hourMs = 3_600_000
@@ -146,7 +147,7 @@ t.test('one process at a time holds a lock of a cluster while each server fails 
   }
   const taking = engines.map(takeTurns)
   t.teardown(() => end.abort())
-  const reach = (count: number): Promise<void> => until(() => tokens.length >= count, 120_000)
+  const reach = (count: number): Promise<void> => until(() => tokens.length >= count)
   await reach(20)
   for (const server of servers) {
     await server.kill()
@@ -184,14 +185,14 @@ t.test('streams of a cluster get replicas when a process asks for them', { skip 
     return configs.map((config) => config.num_replicas)
   }
   // the stream for leases is updated last
-  await until(async () => (await replicas()).every((count) => count === 3), 60_000)
+  await until(async () => (await replicas()).every((count) => count === 3))
   t.equal(await doOne(client, 'replicated'), 'replicated')
 
   // the servers add replicas in the background, and a group without them cannot elect another leader
   await until(async () => {
     const groups = [...(await jsm.streams.list().next()), ...(await jsm.consumers.list('grown_jobs').next())]
     return groups.every((group) => group.cluster?.replicas?.filter(({ current }) => current).length === 2)
-  }, 60_000)
+  })
   await servers[0]?.kill()
   t.equal(await doOne(client, 'degraded'), 'degraded')
 })

@@ -6,10 +6,11 @@ import t from 'tap'
 import { openEnvironment } from '../../../lib/queue/lmdb/environment.js'
 import type { Database } from '../../../lib/queue/lmdb/transaction.js'
 import { openQueue } from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { contract } from '../fixtures/contract.js'
 import type { TestQueue } from '../fixtures/workshop.js'
 
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 
 /** The queues share an environment whose lmdb has no batches. */
 async function newQueue(keep = 3_600_000): Promise<TestQueue> {

@@ -7,6 +7,7 @@ import { Telepathine } from '../../../lib/index.js'
 import { Connection } from '../../../lib/queue/postgres/connection.js'
 import { Queue } from '../../../lib/queue/queue.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { Relay } from '../../fixtures/relay.js'
 import { freePorts } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
@@ -14,10 +15,10 @@ import { warningsOf } from '../../fixtures/warnings.js'
 import { noPgbouncer, password, pgbouncer, postgres, sql } from '../fixtures/postgres.js'
 import { job, success, type Tapped, TestSchema } from './fixtures/engines.js'
 
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 t.jobs = 3
 
-const options = { skip: noPgbouncer ?? false, timeout: 120_000 }
+const options = { skip: noPgbouncer ?? false }
 /** With this, an operation that waits for the server outlasts the test. */
 const patient = '?connect_timeout=600'
 const Counter = defineEntity('counter', { state: () => ({ n: 0 }), methods: { add: ({ state }) => ++state.n } })

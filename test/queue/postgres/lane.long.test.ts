@@ -4,12 +4,13 @@ import t from 'tap'
 import { openPostgres } from '../../../lib/queue/postgres/open.js'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import type { Delivery } from '../../../lib/queue/engine.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { Relay } from '../../fixtures/relay.js'
 import { until } from '../../fixtures/until.js'
 import { noPgbouncer, noPostgres, password, pgbouncer, postgres, sql } from '../fixtures/postgres.js'
 import { job, receiving, success, TestSchema } from './fixtures/engines.js'
 
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 t.jobs = 5
 
 const backends = `select pid from pg_stat_activity where strpos(query, '/* telepathine') = 1`
@@ -86,7 +87,6 @@ t.test('a client in no transaction does not hide a cancelled commit', { skip: no
 })
 
 t.test('an engine with a limit of three connections', { skip: noPostgres ?? false }, async (t) => {
-  t.setTimeout(120_000)
   const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
   relay.target = server.port
   const admin = await new TestSchema(server.url).connect()
@@ -134,12 +134,11 @@ t.test(
     t.teardown(() => engine.close().then(() => server.remove()))
     relay.forget()
     await t.rejects(engine.add(job('a')), { code: 'ERR_QUEUE' })
-    await t.resolves(until(() => engine.add(job('b')).then(Boolean, () => sleep(250, false)), 60_000))
+    await t.resolves(until(() => engine.add(job('b')).then(Boolean, () => sleep(250, false))))
   },
 )
 
 t.test('a database that fails', { skip: noPostgres ?? false }, async (t) => {
-  t.setTimeout(120_000)
   const server = await postgres()
   await sql(server.url, `create role app login password '${password}'; grant create on database postgres to app`)
   const schema = new TestSchema(server.url)

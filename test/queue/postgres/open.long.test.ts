@@ -8,7 +8,7 @@ import { Telepathine } from '../../../lib/index.js'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
 import { Dispatcher, openQueue, type Queue } from '../../../lib/work/index.js'
-import { childEnv, top } from '../../fixtures/script.js'
+import { childEnv, top, transpiled } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
@@ -85,7 +85,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     const program = `const { openQueue } = await import('./lib/work/index.ts')
       process.env.BEGUN = 'yes'
       await openQueue(process.argv[1]).catch(({ message }) => console.log(message))`
-    const flags = ['--import', 'tsx', '-r', `${folder}/once.cjs`, '--input-type=module', '-e', program, url]
+    const flags = [...transpiled, '-r', `${folder}/once.cjs`, '--input-type=module', '-e', program, url]
     const { stdout } = spawnSync(process.execPath, flags, { cwd: top, env: childEnv(), encoding: 'utf8' })
     t.match(stdout, /thread failed: twice; each --require or --import file runs again/)
   })

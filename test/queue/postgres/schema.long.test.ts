@@ -6,12 +6,13 @@ import * as presentCore from '../../../lib/index.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
 import { functionsVersion, type Installed } from '../../../lib/queue/postgres/wire.js'
 import * as presentWork from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { releasedPackage } from '../../fixtures/release.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
 import { earlier, firstWithStores, TestSchema } from './fixtures/engines.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 const present = { ...presentCore, ...presentWork }
 const lib = join(await releasedPackage(firstWithStores), 'dist/lib')

@@ -5,12 +5,13 @@ import { open } from '../../../lib/queue/postgres/own-pools.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
 import { functionsVersion } from '../../../lib/queue/postgres/wire.js'
 import { openQueue } from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
 import { after, earlier, job, receiving, success, TestSchema } from './fixtures/engines.js'
 
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 
 const tokenOf = async (engine: Engine): Promise<number> => {
   const lock = await engine.locks?.lock({ name: 'l', signal: new AbortController().signal, lost: () => undefined })

@@ -1,6 +1,7 @@
 /** `JOBS=1000000` repeats the count of rows with a larger queue. */
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { onCallContract } from '../../work/fixtures/on-call-contract.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 import { TestSchema } from './fixtures/engines.js'
@@ -22,9 +23,9 @@ function rowsOf(plan: Plan): number {
   return (plan.Plans ?? []).reduce((sum, each) => sum + rowsOf(each), own)
 }
 
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
-t.test('PostgreSQL answers an operator', { skip: noPostgres ?? false, timeout: 600_000 }, async (t) => {
+t.test('PostgreSQL answers an operator', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres({ autovacuum: 'off' })
   t.teardown(() => server.remove())
   await t.test('as all engines do', async (t) => onCallContract(t, await openQueue(server.url)))
@@ -33,7 +34,7 @@ t.test('PostgreSQL answers an operator', { skip: noPostgres ?? false, timeout: 6
     schema.sql(`insert into @.jobs (token, id, due, rank, state, service, bytes, outcome)
       select 't' || n, n, 4e12 + n / 8, 10, ${state}, (${name})::bytea, 'x', 'x' from generate_series(1, ${count}) n`)
 
-  await t.test('from a bounded number of rows, with stale and fresh statistics', { timeout: 600_000 }, async (t) => {
+  await t.test('from a bounded number of rows, with stale and fresh statistics', async (t) => {
     const schema = new TestSchema(server.url)
     const tapped = await schema.open(t)
     const { engine } = tapped

@@ -8,11 +8,12 @@ import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { top } from '../../fixtures/script.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 const packages = ['pg@8.23.1', 'postgres@4.4.0', 'knex@3.3.0', 'drizzle-orm@0.45.4', 'kysely@0.28.21']
 

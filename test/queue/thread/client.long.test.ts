@@ -6,12 +6,13 @@ import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import t from 'tap'
 import { authority, certificate, noOpenssl } from '../../fixtures/issuer.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { presentPackage } from '../../fixtures/release.js'
 import { childEnv } from '../../fixtures/script.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 import { missing, nats } from '../fixtures/servers.js'
 
-t.setTimeout(120_000)
+t.setTimeout(fileMs)
 
 t.test('a program from the command line can open a queue', { skip: missing('nats-server') ?? false }, async (t) => {
   const [server, folder] = await Promise.all([nats(), presentPackage(t)])

@@ -1,7 +1,8 @@
 import t from 'tap'
 import { Cluster } from '../../../simulation/scenarios/cluster.js'
+import { fileMs } from '../../fixtures/limits.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 t.test('suspicions do not multiply in a large cluster that loses a fifth of its packets', async (t) => {
   const peers = 1_000

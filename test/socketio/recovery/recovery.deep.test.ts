@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { io } from 'socket.io-client'
 import t, { type Test } from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { Script } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { flawsOf, type Tick } from './fixtures/ticks.js'
@@ -62,7 +63,7 @@ class Site {
     const sender = this.all.length
     const seeds = [...this.live].map(({ name }) => name)
     const script = new Script(this.#t, join(import.meta.dirname, 'fixtures/tick-server.ts'), [String(sender), ...seeds])
-    if (!(await script.prints((lines) => lines.length === 1, 60_000))) throw new Error(script.stderr)
+    if (!(await script.prints((lines) => lines.length === 1))) throw new Error(script.stderr)
     const [name = '', url = ''] = script.lines[0]!.split(' ')
     const server = { sender, script, name, url }
     this.all.push(server)
@@ -106,7 +107,7 @@ class Site {
   }
 }
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 
 t.test('200 clients get each packet once and in order through a rolling deploy of three servers', async (t) => {
   const site = await new Site(t).start()
@@ -132,7 +133,7 @@ t.test('after a SIGKILL, each client has every packet or has not recovered', asy
   t.ok(site.recovered > 0 && site.refused > 0, `${site.recovered} recoveries, ${site.refused} refusals`)
 })
 
-t.test('after a pause of 40 s, each client has every packet or has not recovered', { timeout: 150_000 }, async (t) => {
+t.test('after a pause of 40 s, each client has every packet or has not recovered', async (t) => {
   const site = await new Site(t).start()
   const { child } = any(site.live).script
   child.kill('SIGSTOP')

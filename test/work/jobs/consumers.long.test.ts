@@ -1,13 +1,14 @@
 /** Workers of earlier releases share a queue with these sources. */
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { besideReleases } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../../queue/fixtures/servers.js'
 import { folder, peerWith } from '../fixtures/queued.js'
 import { releasedWorker } from '../fixtures/released.js'
 
-t.setTimeout(300_000)
+t.setTimeout(fileMs)
 t.jobs = 2
 
 for (const { version, commit } of besideReleases) {

@@ -4,6 +4,7 @@ import { sleep } from '../../../lib/common/async/wait.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 
 const [size, concurrency, taskMs, runMs] = [32, 2, 3_000, 60_000]
 
@@ -41,9 +42,9 @@ async function balance(callers: number, select: 'p2c' | 'least-loaded' | 'random
   return { wait: waits.reduce((sum, ms) => sum + ms) / calls / taskMs, messages }
 }
 
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
-t.test('32 busy peers send few adverts, and still balance their calls', { timeout: 600_000 }, async (t) => {
+t.test('32 busy peers send few adverts, and still balance their calls', async (t) => {
   const byChance = await balance(size, 'random')
   const [many, one] = [await balance(size, 'p2c'), await balance(1, 'least-loaded')]
   t.comment(JSON.stringify({ byChance, many, one }))

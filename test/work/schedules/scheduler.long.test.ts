@@ -1,5 +1,6 @@
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
+import { fileMs } from '../../fixtures/limits.js'
 import { besideReleases, releases } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../../queue/fixtures/servers.js'
@@ -7,7 +8,7 @@ import { folder, peerWith } from '../fixtures/queued.js'
 import { releasedWorker } from '../fixtures/released.js'
 import { runTicks } from '../fixtures/ticks.js'
 
-t.setTimeout(600_000)
+t.setTimeout(fileMs)
 
 t.test('each of 300 seconds has one job while processes come and go', async (t) => {
   const url = `file://${await folder(t)}`

@@ -28,7 +28,7 @@ async function pair(t: Test, code: string, options: TelepathineOptions = {}, com
     ${code}`
   t.teardown(() => peer.stop())
   const script = new Script(t, await scriptFile(t, program))
-  await until(() => peer.livePeers().length > 0, 60_000)
+  await until(() => peer.livePeers().length > 0)
   return { peer, script, work: new Dispatcher(peer) }
 }
 
@@ -44,7 +44,7 @@ async function behindProxy(t: Test, options: TelepathineOptions = {}) {
     work.serve('values', function* (ms) { console.log('began'); for (const i of [1, 2, 3]) yield (block(ms), i) })
     console.log(peer.name)`
   const script = new Script(t, await scriptFile(t, program))
-  await script.prints((lines) => lines.length > 0, 60_000)
+  await script.prints((lines) => lines.length > 0)
   const [name = ''] = script.lines
   const proxy = await Relay.open(t)
   proxy.target = Number(name.split(':')[1])
@@ -121,7 +121,7 @@ for (const { version, commit } of [{ version: 'the sources', commit: undefined }
       await until(() => peer.livePeers().length === 0)
       return Buffer.alloc(1_000_000)
     })
-    await script.prints((lines) => lines.length > 0, 60_000)
+    await script.prints((lines) => lines.length > 0)
     t.strictSame(script.lines, ['1000000'])
   })
 }
