@@ -8,6 +8,7 @@ import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
 import { applyChecksVariable } from '../lib/common/self-check.js'
 import { forgetWarnings } from '../lib/common/warnings.js'
+import { fileMs } from './fixtures/limits.js'
 import { fileMark } from './runner/report.js'
 import { folderOf, hasLongCases, quickFiles, testEnv, top } from './runner/suites.js'
 import { t } from './runner/tap.js'
@@ -26,11 +27,11 @@ const files = (positionals.length > 0 ? positionals : ['nothing']).flatMap((fold
 const { longCases } = await import('./fixtures/long.js')
 longCases.areOn = t.runOnly = values.long
 Object.assign(process.env, testEnv)
+if (!values.long) process.env['TELEPATHINE_RELEASES'] = 'none'
 applyChecksVariable()
 
 for (const file of files) {
-  // The limit applies to each file, and leaves room for a busy machine.
-  t.setTimeout(400_000)
+  t.setTimeout(fileMs)
   forgetWarnings()
   t.comment(`${fileMark}${file}`)
   await import(new URL(file, pathToFileURL(`${top}/`)).href).catch((error: unknown) => t.error(error, 'the file loads'))

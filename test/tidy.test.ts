@@ -247,8 +247,7 @@ const rules: readonly Rule[] = [
   },
   {
     name: 'nothing is left to do',
-    complaints: ({ path, text }) =>
-      path === 'test/tidy.test.ts' ? [] : (text.match(/.*\b(TODO|FIXME|XXX)\b.*/g) ?? []),
+    complaints: ({ path, text }) => (path === 'test/tidy.test.ts' ? [] : (text.match(/\b(TODO|FIXME|XXX)\b.*/g) ?? [])),
     caught: [
       { path: 'lib/a.ts', text: '// TODO: later' },
       { path: 'lib/a.ts', text: '/* FIXME */' },
@@ -285,6 +284,7 @@ const rules: readonly Rule[] = [
   },
 ]
 
+const importsByText = new Map<string, string[]>()
 const sources = ['lib', 'simulation', 'test', 'bench', 'build'].flatMap(read)
 const paths = new Set(sources.map((source) => source.path))
 
@@ -361,7 +361,9 @@ function within(place: string, path: string): boolean {
 }
 
 function imports(text: string): string[] {
-  return ts.preProcessFile(text).importedFiles.map((file) => file.fileName)
+  const names = importsByText.get(text) ?? ts.preProcessFile(text).importedFiles.map((file) => file.fileName)
+  importsByText.set(text, names)
+  return names
 }
 
 function localImports(path: string, text: string): string[] {

@@ -62,7 +62,7 @@ export async function transportContract(make: () => Transport, variant = plain, 
     const [a, b] = (await openAll(t, 2)) as [RecordingTransport, RecordingTransport]
     const sizes = [0, 1, 65_535, 65_536, 65_537, 131_072, 131_073, 1_000_000]
     for (const size of sizes) {
-      const bytes = Buffer.from(Uint8Array.from({ length: size }, (_, i) => (i * 31) % 251))
+      const bytes = Buffer.from(new Uint8Array(size).map((_, i) => (i * 31) % 251))
       a.transport.sendFrame(b.name, [bytes])
       const event = await b.until('frame', (event) => event.bytes.length === size)
       t.ok(bytes.equals(event.bytes), `${size} bytes`)

@@ -17,8 +17,10 @@ import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { FileSync, type FileSyncOptions } from '../../lib/files/index.js'
 import type { PeerPort } from '../../lib/peer/port.js'
+import { long } from '../fixtures/long.js'
 import { besideReleases, releasedPackage, releases } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
+import { stoppableTime } from '../fixtures/virtual-time.js'
 import { emptyFolder, filesOf, swap, trashed } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
 
@@ -93,22 +95,6 @@ async function shareCounts(sides: readonly Side[]): Promise<number[]> {
 async function pass(from: LocalPeer, to: Side, marker = 'marker'): Promise<void> {
   from.set(`file:${marker}`, { data: Buffer.alloc(0), time: 1 })
   await until(async () => marker in (await filesOf(to.folder)))
-}
-
-/** Runs `setTimeout` at about its real pace. The returned function lets no time pass while `act` runs. */
-function stoppableTime(t: Test): (act: () => Promise<void>) => Promise<void> {
-  const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
-  let stepMs = 2
-  const steps = setInterval(() => clock.tick(stepMs), 2)
-  t.teardown(() => {
-    clearInterval(steps)
-    clock.restore()
-  })
-  return async (act) => {
-    stepMs = 0
-    await act()
-    stepMs = 2
-  }
 }
 
 /** Which peers share a file. */
@@ -288,7 +274,7 @@ t.test('syncs the execute permission on its own', { skip: process.platform === '
 })
 
 for (const { version, commit } of earlierReleases) {
-  t.test(`syncs with release ${version}, and keeps the execute permission`, async (t) => {
+  long(`syncs with release ${version}, and keeps the execute permission`, async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const before = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()
@@ -494,7 +480,7 @@ t.test('the loser of a conflict is kept and reported', async (t) => {
 })
 
 for (const { version, commit } of earlierReleases) {
-  t.test(`a folder goes from release ${version} and back without a conflict`, async (t) => {
+  long(`a folder goes from release ${version} and back without a conflict`, async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()
@@ -519,7 +505,7 @@ for (const { version, commit } of earlierReleases) {
 }
 
 for (const { commit } of releases.filter(({ version }) => version === '1.2.0')) {
-  t.test('an edit during the upgrade from 1.2.0 is no conflict', async (t) => {
+  long('an edit during the upgrade from 1.2.0 is no conflict', async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()

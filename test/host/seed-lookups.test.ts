@@ -2,15 +2,14 @@ import t from 'tap'
 import { SeedAddresses } from '../../lib/host/seed-addresses.js'
 import { SeedLookups } from '../../lib/host/seed-lookups.js'
 import { World } from '../../simulation/world/world.js'
+import { seeded } from '../fixtures/long.js'
 import { Service } from './fixtures/service.js'
 
-t.test('peers that start together with one seed name form one cluster', async (t) => {
-  for (let seed = 1; seed <= 20; seed++) {
-    const service = new Service(8, seed)
-    service.start(...service.peers.keys())
-    await service.run(2_000)
-    t.strictSame(new Set(service.sizes), new Set([8]), `seed ${seed}`)
-  }
+seeded('peers that start together with one seed name form one cluster', 20, async (t, seed) => {
+  const service = new Service(8, seed)
+  service.start(...service.peers.keys())
+  await service.run(2_000)
+  t.strictSame(new Set(service.sizes), new Set([8]), `seed ${seed}`)
 })
 
 t.test('two clusters merge when the seed name of one comes to list both', async (t) => {

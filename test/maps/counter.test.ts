@@ -113,7 +113,9 @@ t.test('a counter with many shares keeps its exact sum, also without its handle'
   const table = tables.create('C', 'sum')
   const shares = new Map<number, number>()
   const random = seededRandom(1)
-  const reads = t.capture(table, 'at', table.at.bind(table))
+  const at = table.at.bind(table)
+  let reads = 0
+  table.at = (...args) => (reads++, at(...args))
   for (let step = 0; step < 2_000; step++) {
     const origin = random.below(50)
     const share = (random.unit() - 0.5) * 10 ** (pick(random, [-300, -20, 0, 0, 16, 306]) as number)
@@ -126,9 +128,9 @@ t.test('a counter with many shares keeps its exact sum, also without its handle'
     }
     const { value } = [...shares.values()].reduce((sum, each) => sum.add(each), new ExactSum())
     if (step % 500 === 499) await collectGarbage()
-    reads()
+    reads = 0
     assert.equal(peer.counter('sum').value, value)
-    assert.ok(reads().length <= 4)
+    assert.ok(reads <= 4)
   }
   t.ok(peer.counter('sum').delete())
   t.equal(peer.counter('sum').value, 0)

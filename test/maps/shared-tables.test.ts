@@ -1,6 +1,7 @@
 import t from 'tap'
 import type { SharedMap } from '../../lib/index.js'
 import { Simulation } from '../../simulation/index.js'
+import { long } from '../fixtures/long.js'
 
 const dayMs = 86_400_000
 
@@ -63,7 +64,7 @@ for (const [clock, skewOf] of Object.entries<(now: number) => number>({
   })
 }
 
-t.test('a default over a deletion loses against an unknown write whose clock is behind the deletion', async (t) => {
+long('a default over a deletion loses against an unknown write whose clock is behind the deletion', async (t) => {
   const peers = 12
   const { sim, of } = await cluster(peers)
   const keys = Array.from({ length: 20 * peers }, (_, i) => `key ${i}`)

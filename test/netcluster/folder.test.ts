@@ -3,6 +3,7 @@ import { createServer, type Server } from 'node:net'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { listenAt, SocketFolder } from '../../lib/netcluster/folder.js'
+import { long } from '../fixtures/long.js'
 import { Script } from '../fixtures/script.js'
 import { socketFolder } from './fixtures/channels.js'
 
@@ -87,7 +88,7 @@ t.test('a socket is accessible to this user alone, regardless of the umask', asy
   t.equal(process.umask(), 0, 'the umask is restored')
 })
 
-t.test('a socket in use is kept, that of a killed process is replaced', async (t) => {
+long('a socket in use is kept, that of a killed process is replaced', async (t) => {
   const folder = await socketFolder(t)
   const path = join(folder, 'A.sock')
   const script = new Script(t, 'test/netcluster/fixtures/server.ts', [folder])

@@ -1,13 +1,13 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import t from 'tap'
-import type { Telepathine } from '../../lib/index.js'
+import type { Telepathine, TelepathineOptions } from '../../lib/index.js'
 import { portOf } from '../../lib/peer/port.js'
 import { pubsub } from '../../lib/pubsub/index.js'
 import { Simulation } from '../../simulation/index.js'
 import { warningsOf } from '../fixtures/warnings.js'
 
-async function cluster() {
-  const sim = new Simulation({ peers: 3 })
+async function cluster(options: TelepathineOptions = {}) {
+  const sim = new Simulation({ peers: 3, options })
   await sim.run(5_000)
   const [a, b] = sim.peers as [Telepathine, Telepathine]
   return { sim, a, b }
@@ -96,7 +96,7 @@ t.test('publish resolves with a warning if the message cannot leave', async (t) 
 })
 
 t.test('a cache is cleared when a publisher that was cut off is forgotten', async (t) => {
-  const { sim, a, b } = await cluster()
+  const { sim, a, b } = await cluster({ forgetAfterMS: 60_000 })
   let [gaps, gapsBefore] = [0, -1]
   pubsub(b).onGap(() => gaps++)
   b.on('peer:forgotten', () => (gapsBefore = gaps))
@@ -105,7 +105,7 @@ t.test('a cache is cleared when a publisher that was cut off is forgotten', asyn
   await pubsub(a).publish('c')
   sim.crash(0)
   sim.heal()
-  await sim.run(3_600_000)
+  await sim.run(60_000)
   t.equal(gaps, gapsBefore + 1)
 })
 

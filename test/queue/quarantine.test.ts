@@ -1,5 +1,6 @@
 import t from 'tap'
 import type { Dispatcher, EnqueueOptions } from '../../lib/work/index.js'
+import { long } from '../fixtures/long.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { forEver, queuedCrew } from '../work/fixtures/simulated.js'
 
@@ -41,14 +42,14 @@ async function afterCrashes(jobs: readonly (readonly [name: string, options?: En
 
 const jobsOf = (count: number, options?: EnqueueOptions) => range(count).map(() => ['a', options] as const)
 
-for (const [workers, killsInMs, healthyMs] of [
-  [1, 0, 100],
-  [2, 0, 100],
-  [2, 50, 100],
-  [1, 0, 200_000],
+for (const [workers, killsInMs, healthyMs, test] of [
+  [1, 0, 100, long],
+  [2, 0, 100, t.test],
+  [2, 50, 100, long],
+  [1, 0, 200_000, t.test],
 ] as const) {
   const title = `${workers} workers, a crash after ${killsInMs} ms, jobs of ${healthyMs} ms`
-  t.test(`only the job that kills its workers becomes a dead letter: ${title}`, async (t) => {
+  void test(`only the job that kills its workers becomes a dead letter: ${title}`, async (t) => {
     const { crew, sim, restart } = await queuedCrew(1 + workers)
     const work = crew.work(0)
     const count = healthyMs > 100 ? 2 : 600

@@ -4,6 +4,7 @@ import { Telepathine } from '../../lib/index.js'
 import type { TelepathineAdapter } from '../../lib/socketio/adapter.js'
 import { createAdapter, type SocketIOAdapterOptions } from '../../lib/socketio/index.js'
 import { until } from '../fixtures/until.js'
+import { stoppableTime } from '../fixtures/virtual-time.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { cluster, heard, type Member } from './fixtures/cluster.js'
 
@@ -24,6 +25,8 @@ t.test('the options with which other adapters separate applications do so here',
 })
 
 t.test('between two servers', async (t) => {
+  // a request waits one second for servers that are not known yet
+  stoppableTime(t)
   const members = await cluster(t, 2)
   const [a, b] = members as [Member, Member]
 

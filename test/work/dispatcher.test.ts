@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import t from 'tap'
 import { portOf } from '../../lib/peer/port.js'
 import { Telepathine, TelepathineError } from '../../lib/index.js'
@@ -20,7 +21,7 @@ t.test('a peer sends itself large inputs and results', async (t) => {
   const crew = await Crew.of(1)
   crew.work(0).serve('echo', (bytes: Uint8Array) => bytes)
   for (const size of [100_000, 3_000_000]) {
-    const sent = Uint8Array.from({ length: size }, (_, at) => at % 251)
+    const sent = new Uint8Array(size).map((_, at) => at % 251)
     const received = await crew.value(crew.work(0).request<Uint8Array>('echo', sent))
     t.ok(Buffer.compare(received, sent) === 0)
   }
@@ -937,7 +938,8 @@ t.test('values of every kind arrive unchanged, and too large ones are never sent
   ]
   for (const value of values) {
     const back = await crew.value(crew.work(0).request('echo', value))
-    t.strictSame(back, value)
+    // tap would format megabytes also for equal values
+    assert.deepEqual(back, value)
     t.equal((back as object | undefined)?.constructor, (value as object | undefined)?.constructor)
   }
   for (const value of [Buffer.alloc(4_000_001), 'x'.repeat(4_000_001)]) {

@@ -10,6 +10,7 @@ import type { Manifest } from '../../../lib/apps/bundle/manifest.js'
 import { packApp } from '../../../lib/apps/bundle/pack.js'
 import { unpack } from '../../../lib/apps/bundle/unpack.js'
 import { deployApp } from '../../../lib/apps/rollout/deploy.js'
+import { long } from '../../fixtures/long.js'
 import { besideReleases, releasedModule } from '../../fixtures/release.js'
 import { tempFolder } from '../fixtures/archive.js'
 
@@ -199,7 +200,7 @@ t.test('packs and unpacks files of any name', { skip: process.platform !== 'linu
 })
 
 for (const { version, commit } of besideReleases) {
-  t.test(`release ${version} unpacks every portable file name`, async (t) => {
+  long(`release ${version} unpacks every portable file name`, async (t) => {
     const before = await releasedModule<{ unpack: typeof unpack }>(commit, 'apps', 'unpack.js')
     const folder = await tempFolder(t)
     await write(folder, Object.fromEntries([...portable, 'worker.js'].map((name) => [name, name])))

@@ -4,6 +4,7 @@ import type { Turn } from '../../../lib/entities/turn.js'
 import { TelepathineError } from '../../../lib/index.js'
 import { currentHandler } from '../../../lib/work/server/handler.js'
 import type { CallError } from '../../../lib/work/index.js'
+import { long } from '../../fixtures/long.js'
 import { Cluster, counter, keysOf } from '../fixtures/cluster.js'
 
 function rootOf(error: Error): NodeJS.ErrnoException {
@@ -218,7 +219,7 @@ t.test('a key whose arguments fill the host leaves room for the calls of other k
   t.match((await cluster.until(full)).slice(11, 13), [{ value: 12 }, { reason: { code: 'ERR_BUSY' } }])
 })
 
-t.test('calls wait in one line while each fails to open its entity, and each opening has its own signal', async (t) => {
+long('calls wait in one line while each fails to open its entity, and each opening has its own signal', async (t) => {
   const signals: AbortSignal[] = []
   const define = () =>
     defineEntity('broken', {

@@ -1,11 +1,12 @@
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
 import { groupsOf } from '../../../lib/entities/store/formats.js'
+import { long } from '../../fixtures/long.js'
 import { Cluster, counter, keysOf, type Place } from '../fixtures/cluster.js'
 
 const keys = keysOf(400)
 
-t.test('a slow engine gets each request of the upkeep once, and calls get in between', async (t) => {
+long('a slow engine gets each request of the upkeep once, and calls get in between', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1, entities: { leaseMS: 1_000 } })
   await cluster.until(Promise.all(keys.map((key) => cluster.at(0).get(key).keep(true))))
   const peer = cluster.sim.restart(0)

@@ -1,4 +1,5 @@
 import t from 'tap'
+import { seeded } from '../../fixtures/long.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 
 /** A peer that joins a running cluster. */
@@ -223,8 +224,10 @@ t.test('forty peers that join through one seed at the same time hold all keys', 
   }
 })
 
-t.test('a new peer holds all that was set before it came, while datagrams are lost and others write', async (t) => {
-  for (let seed = 1; seed <= 5; seed++) {
+seeded(
+  'a new peer holds all that was set before it came, while datagrams are lost and others write',
+  5,
+  async (t, seed) => {
     const cluster = Cluster.formed(12, {}, seed)
     const others = [...cluster.peers]
     const set = (key: string): void => {
@@ -241,8 +244,8 @@ t.test('a new peer holds all that was set before it came, while datagrams are lo
     }
     const early = others.flatMap((peer) => late.keys(peer).filter((key) => key.startsWith('early')))
     t.equal(early.length, 120, `seed ${seed}`)
-  }
-})
+  },
+)
 
 t.test('a regular exchange with the seed during the transfer does not delay the join', async (t) => {
   const cluster = Cluster.formed(1)

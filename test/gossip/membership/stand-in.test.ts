@@ -1,14 +1,15 @@
 import t from 'tap'
+import { long } from '../../fixtures/long.js'
 import { Cluster } from '../fixtures/cluster.js'
 import { fail, ringOf } from '../fixtures/failures.js'
 
-for (const [size, count] of [
-  [12, 3],
-  [12, 5],
-  [24, 12],
+for (const [size, count, test] of [
+  [12, 3, t.test],
+  [12, 5, long],
+  [24, 12, long],
 ] as const) {
   // Up to one run in ten takes longer than 3 seconds, by the phases of the heartbeats.
-  t.test(`all notice in about 3 seconds that ${count} ring neighbours of ${size} peers are silent`, async (t) => {
+  void test(`all notice in about 3 seconds that ${count} ring neighbours of ${size} peers are silent`, async (t) => {
     const times = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10].map((seed) => {
       const cluster = Cluster.formed(size, {}, seed)
       cluster.run(10_000)

@@ -102,7 +102,7 @@ t.test('no entry of a closed table expires', async (t) => {
   t.equal(model.map.size, 1)
 })
 
-t.test('a log keeps its versions beyond the length at which its columns stop doubling', async (t) => {
+long('a log keeps its versions beyond the length at which its columns stop doubling', async (t) => {
   const { table } = new Model()
   const count = 340_000
   const value = bytesOf('')

@@ -126,7 +126,7 @@ t.test('so it does when that is the first entry of the cluster', async (t) => {
   t.strictSame(await atJoined(sim, sim.restart(3)), [1, 0])
 })
 
-t.test('a newcomer is complete at once, whenever one of its sources ends', async (t) => {
+long('a newcomer is complete at once, whenever one of its sources ends', async (t) => {
   for (let afterMs = 1; afterMs < 10; afterMs++) {
     const sim = await filled(3)
     await sim.peers[1]?.stop()

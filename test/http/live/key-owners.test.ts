@@ -4,6 +4,7 @@ import { KeySearch } from '../../../lib/http/live/key-search.js'
 import { Telepathine } from '../../../lib/index.js'
 import { Shared } from '../../../lib/maps/shared.js'
 import { portOf } from '../../../lib/peer/port.js'
+import { long } from '../../fixtures/long.js'
 import { resultOf } from './fixtures/steps.js'
 
 t.test('keys of shared maps are found beside those of peers', async (t) => {
@@ -72,7 +73,7 @@ t.test('the first rows of what is shared are those of the whole list', async (t)
   )
 })
 
-t.test('many lists are compared in steps, and those that are added meanwhile do not prolong that', async (t) => {
+long('many lists are compared in steps, and those that are added meanwhile do not prolong that', async (t) => {
   const peer = new Telepathine(0)
   for (let i = 12_000; i > 0; i--) peer.presence(`room ${i}`).track('anna')
   let steps = 0

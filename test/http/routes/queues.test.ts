@@ -1,6 +1,7 @@
 import t from 'tap'
 import { Queue } from '../../../lib/queue/queue.js'
 import { Dispatcher } from '../../../lib/work/index.js'
+import { long } from '../../fixtures/long.js'
 import { ManualEngine } from '../../queue/fixtures/manual.js'
 import { ask, served } from '../fixtures/ask.js'
 import { queued } from '../fixtures/queued.js'
@@ -114,7 +115,7 @@ t.test('with a preview, listed jobs have their input, attempts, worker and error
   t.match(await first('dead'), { token: failing, attempts: 1, worker: peer.name, error })
 })
 
-t.test('all dead letters of a name are retried once, also while they fail again', async (t) => {
+long('all dead letters of a name are retried once, also while they fail again', async (t) => {
   const { peer, work } = await queued(t)
   const runs = new Map<unknown, number>()
   work.serve(

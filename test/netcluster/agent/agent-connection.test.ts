@@ -1,5 +1,6 @@
 import t from 'tap'
 import { encodeHead, encodeNote, kinds, messageParts } from '../../../lib/netcluster/packet.js'
+import { long } from '../../fixtures/long.js'
 import { until } from '../../fixtures/until.js'
 import { RawConnection, on, serve } from '../fixtures/channels.js'
 
@@ -61,7 +62,7 @@ t.test('messages are received from single bytes and from joined writes', async (
   await until(() => acknowledged().reduce((sum, count) => sum + count, 0) === 4)
 })
 
-t.test('a stalled agent delays others only briefly, and learns how much it missed', async (t) => {
+long('a stalled agent delays others only briefly, and learns how much it missed', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const stalled = await new RawConnection(t, server, 'A').hello('A')

@@ -1,6 +1,7 @@
 import t, { type Test } from 'tap'
 import type { NCConfig, NCServer } from '../../../lib/netcluster/index.js'
 import { Telepathine, TelepathineError } from '../../../lib/index.js'
+import { long } from '../../fixtures/long.js'
 import { freePorts } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { type TestAgent, on, serve } from '../fixtures/channels.js'
@@ -121,7 +122,7 @@ t.test('start waits for the server of a seed, so that no later message is missed
   t.ok(await A.before('back'))
 })
 
-t.test('messages of up to 8 MiB reach other servers', async (t) => {
+long('messages of up to 8 MiB reach other servers', async (t) => {
   const one = await inNetwork(t)
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
   const [A, B] = [await on(t, one, 'A'), await on(t, two, 'A')]

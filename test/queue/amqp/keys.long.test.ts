@@ -4,7 +4,7 @@ import type { Delivery } from '../../../lib/queue/engine.js'
 import { fileMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { job } from '../fixtures/broker.js'
-import { persistMs, engine, receiving, receiveOne } from '../fixtures/consumers.js'
+import { engine, receiving, receiveOne } from '../fixtures/consumers.js'
 import { missing, rabbit } from '../fixtures/servers.js'
 
 t.setTimeout(fileMs)

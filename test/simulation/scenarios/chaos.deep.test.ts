@@ -1,4 +1,4 @@
-/** Fixed seeds that have never failed. Those that once failed are in the gate. */
+/** Fixed seeds that have never failed. Those that once failed are in `chaos.long.test.ts`. */
 import t from 'tap'
 import { chaos } from '../../../simulation/scenarios/chaos.js'
 import { isWell, replay } from '../../../simulation/scenarios/shrink.js'

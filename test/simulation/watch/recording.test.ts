@@ -2,6 +2,7 @@ import t from 'tap'
 import { choices } from '../../../simulation/run.js'
 import { statesAt, valueAt, type Film } from '../../../simulation/watch/film.js'
 import { Recording } from '../../../simulation/watch/recording.js'
+import { long } from '../../fixtures/long.js'
 import { outcomeOf, recorded } from '../fixtures/films.js'
 
 const textOf = ({ captions }: Film): string => captions.map(({ text }) => text).join('\n')
@@ -55,7 +56,7 @@ t.test('converge shows the slowest update, and follows one loss to its repair', 
   t.match(textOf(film), `All have it: ${byBroadcast.length} by broadcast, ${15 - byBroadcast.length} by anti-entropy.`)
 })
 
-t.test('converge ends with the last repair, although a copy over a connection arrives later', async (t) => {
+long('converge ends with the last repair, although a copy over a connection arrives later', async (t) => {
   const { film, outcome } = await recorded('converge', { peers: 12, loss: 0.5, seed: 2 })
   t.ok(isNear(endOf(film), outcome.figures.maxMs))
   t.match(textOf(film), /So far: \d+ of \d+ datagrams lost/)

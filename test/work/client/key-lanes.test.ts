@@ -1,5 +1,6 @@
 import t from 'tap'
 import type { CallOptions, ServeOptions } from '../../../lib/work/index.js'
+import { seeded } from '../../fixtures/long.js'
 import { Crew } from '../fixtures/crew.js'
 
 const byKey = { select: { key: 'account 7' } }
@@ -67,26 +68,24 @@ t.test('calls with idempotency keys wait for their full workers', async (t) => {
   t.equal(order().length, 20)
 })
 
-t.test('callers that compete for a full worker each keep their order', async (t) => {
-  for (let seed = 1; seed <= 5; seed++) {
-    const { crew, apply, owner, order, workers } = await workshop({ concurrency: 2, queue: seed - 1 }, 3, seed)
-    const calls = []
-    for (let n = 0; n < 200; n++) {
-      calls.push(crew.watch(apply(n, byKey, n % 2)))
-      await crew.sim.run(n % 3)
-    }
-    for (const call of calls) await crew.settles(call)
-    t.strictSame(workers(), [owner])
-    for (const caller of [0, 1]) {
-      const succeeded = upTo(200).filter((n) => n % 2 === caller && calls[n]!.error === undefined)
-      t.strictSame(
-        order().filter((n) => n % 2 === caller),
-        succeeded,
-      )
-    }
-    const errors = calls.flatMap(({ error }) => error ?? [])
-    t.ok(errors.length <= 4 && errors.every(({ code }) => code === 'ERR_BUSY'), `${errors.length} were refused`)
+seeded('callers that compete for a full worker each keep their order', 5, async (t, seed) => {
+  const { crew, apply, owner, order, workers } = await workshop({ concurrency: 2, queue: seed - 1 }, 3, seed)
+  const calls = []
+  for (let n = 0; n < 200; n++) {
+    calls.push(crew.watch(apply(n, byKey, n % 2)))
+    await crew.sim.run(n % 3)
   }
+  for (const call of calls) await crew.settles(call)
+  t.strictSame(workers(), [owner])
+  for (const caller of [0, 1]) {
+    const succeeded = upTo(200).filter((n) => n % 2 === caller && calls[n]!.error === undefined)
+    t.strictSame(
+      order().filter((n) => n % 2 === caller),
+      succeeded,
+    )
+  }
+  const errors = calls.flatMap(({ error }) => error ?? [])
+  t.ok(errors.length <= 4 && errors.every(({ code }) => code === 'ERR_BUSY'), `${errors.length} were refused`)
 })
 
 t.test('a refused call fails with ERR_BUSY if the worker has admitted a later one', async (t) => {

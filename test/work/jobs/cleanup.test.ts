@@ -34,7 +34,7 @@ t.test('dead letters of several batches are discarded', async (t) => {
   t.strictSame(await work.queues(), [])
 })
 
-t.test('a failure after the first batch does not claim that nothing was discarded', async (t) => {
+long('a failure after the first batch does not claim that nothing was discarded', async (t) => {
   const { queue, work } = await withDead(t, 501, `file:${await folder(t)}`)
   const lists = queue.engine.lists!
   const page: typeof lists.page = (name, state, limit, from, manner) =>

@@ -1,4 +1,5 @@
 import t from 'tap'
+import { long } from '../../fixtures/long.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { forEver, queuedCrew } from '../fixtures/simulated.js'
 
@@ -162,7 +163,7 @@ t.test('an unknown predecessor counts as done, with a warning', async (t) => {
   t.match(warned, [/^after of "orphan" has the unknown job x{24}, which counts as done/])
 })
 
-t.test('a cancelled predecessor that expires in the step of its waiter causes a warning, each time', async (t) => {
+long('a cancelled predecessor that expires in the step of its waiter causes a warning, each time', async (t) => {
   const { crew, sim } = await queuedCrew(1)
   const work = crew.work(0)
   const cancelled = await enqueueAll(2, () => work.enqueue('charge'))

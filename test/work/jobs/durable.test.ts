@@ -3,6 +3,7 @@ import { type ErrorCode, Telepathine, TelepathineError } from '../../../lib/inde
 import { Queue } from '../../../lib/queue/queue.js'
 import { holdersName } from '../../../lib/work/jobs/holders.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
+import { long } from '../../fixtures/long.js'
 import { until } from '../../fixtures/until.js'
 import { Faults, faulty } from '../../queue/fixtures/faulty.js'
 import { ManualEngine } from '../../queue/fixtures/manual.js'
@@ -96,7 +97,7 @@ t.test('a new peer that knows no other does not begin a doubtful delivery', asyn
   t.equal(begun, 1)
 })
 
-t.test('a live peer that does not answer counts as holding the job', async (t) => {
+long('a live peer that does not answer counts as holding the job', async (t) => {
   const { open } = memoryQueue()
   const faults = new Faults(1)
   const b = await peerWith(t, new Queue('again', faulty(await open(), faults, { isQuiet: true })))

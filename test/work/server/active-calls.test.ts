@@ -5,6 +5,7 @@ import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher, type Handler, type ServeOptions } from '../../../lib/work/index.js'
 import { silenceMsMax } from '../../../lib/work/wire/silence.js'
+import { long } from '../../fixtures/long.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { Crew, type Watched } from '../fixtures/crew.js'
 import { forEver } from '../fixtures/simulated.js'
@@ -76,7 +77,7 @@ t.test('a stream that may finish without its caller does not wait for credit', a
   t.has({ ...worker.stats, sent }, { ...free, sent: 1_000 })
 })
 
-t.test('a source that may finish without its caller is closed when it falls silent', async (t) => {
+long('a source that may finish without its caller is closed when it falls silent', async (t) => {
   for (const kind of ['stream', 'request'] as const) {
     // the handler returns its source before the caller is lost, or afterwards
     for (const returnsMs of [1, 1_000]) {

@@ -21,7 +21,7 @@ function recordingSender(now = () => 0) {
   return { sender, sent }
 }
 
-const value = (bytes: number): Uint8Array => Uint8Array.from({ length: bytes }, (_, i) => i)
+const value = (bytes: number): Uint8Array => new Uint8Array(bytes).map((_, i) => i)
 /** Runs at once what is to run soon. */
 const clock = {
   soon: (run: () => void) => {

@@ -1,6 +1,7 @@
 import t from 'tap'
 import { portOf } from '../../../lib/peer/port.js'
 import { silenceMsMax } from '../../../lib/work/wire/silence.js'
+import { long } from '../../fixtures/long.js'
 import { Crew } from '../fixtures/crew.js'
 
 /** Each peer but the first serves `block`, which stalls it for the time that is listed for that attempt. */
@@ -39,7 +40,7 @@ t.test('a blocked caller gets its result', async (t) => {
   t.equal(call.value, false)
 })
 
-t.test('an idempotent call begins elsewhere too, and the first result counts', async (t) => {
+long('an idempotent call begins elsewhere too, and the first result counts', async (t) => {
   const cases = [
     [10_000, 0],
     [10_000, 20_000, 20_000],
