@@ -4,19 +4,38 @@ export CI=true NO_COLOR=1
 
 work=$(mktemp -d "${TMPDIR:-/tmp}/telepathine-ci.XXXXXX")
 trap 'rm -rf --one-file-system "$work"' EXIT
+trap 'end_children $$; exit 130' INT TERM HUP
 touch "$work/steps" "$work/notes"
 
 # Programs that are not installed system-wide stay here between runs.
 tools=${TELEPATHINE_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/telepathine}
 
+# The seconds that steps should take, by name. The summary shows them, and they fail nothing.
+declare -A budgets=()
+
+# end_children PID: an interrupted run leaves nothing behind, although Ctrl-C reaches no step.
+end_children() {
+  local child children
+  children=$(pgrep -P "$1") || true
+  [ "$1" = $$ ] || kill "$1" 2> /dev/null || true
+  for child in $children; do end_children "$child"; done
+}
+
+# limited COMMAND…: ends a command that hangs. A busy machine stays far below this limit.
+limited() {
+  timeout --verbose 3000 "$@"
+}
+
 # step NAME COMMAND…: runs the command and records the outcome. A failure does not stop the script.
 step() {
-  local name=$1 began=$SECONDS outcome=ok out tee
+  local name=${part:+$part: }$1 began=$SECONDS outcome=ok out tee
   shift
   printf '\n=== %s\n' "$name"
   exec {out}> >(exec tee "$work/$name.log")
   tee=$!
-  ("$@") < /dev/null >&"$out" 2>&1 || outcome=FAILED
+  # In the background, as bash runs a trap only when the command in the foreground has ended.
+  { "$@" || exit; } < /dev/null >&"$out" 2>&1 &
+  wait $! || outcome=FAILED
   exec {out}>&-
   # All has been printed when tee ends. A process that the step left behind may keep it from ending.
   timeout 5 tail --pid="$tee" -s 0.1 -f /dev/null || true
@@ -41,6 +60,16 @@ note() {
   touch "$work/$name.open"
 }
 
+# Ends the run if a step has failed.
+stop_if_failed() {
+  ! grep -q '^FAILED ' "$work/steps" || finish || exit
+}
+
+# counts_of STEP: prints the closing lines of the test runners in a step.
+counts_of() {
+  grep -saE '^[0-9]+ passed, [0-9]+ failed, [0-9]+ skipped$' "$work/$1.log" || true
+}
+
 # Prints what failed and the time of each step. The last line counts assertions; another failed step counts as one.
 finish() {
   local outcome seconds name log counts passed=0 failed=0 before
@@ -51,14 +80,16 @@ finish() {
     while read -r -a counts; do
       passed=$((passed + counts[0]))
       failed=$((failed + counts[2]))
-    done < <(grep -aE '^[0-9]+ passed, [0-9]+ failed, [0-9]+ skipped$' "$log")
+    done < <(counts_of "$name")
     [ "$outcome" = FAILED ] || continue
     [ "$failed" -gt "$before" ] || failed=$((failed + 1))
     printf '\n=== %s failed\n' "$name"
     { grep -aE '^ *(failed:|violated)' "$log" || tail -n 15 "$log"; } | tail -n 40 | cut -c 1-300
   done < "$work/steps"
   printf '\n=== %s s in all\n' "$SECONDS"
-  while read -r outcome seconds name; do printf '%-6s %5s s  %s\n' "$outcome" "$seconds" "$name"; done < "$work/steps"
+  while read -r outcome seconds name; do
+    printf '%-6s %5s s  %s\n' "$outcome" "$seconds" "$name${budgets[$name]:+ (budget ${budgets[$name]} s)}"
+  done < "$work/steps"
   cat "$work/notes"
   printf '\n%s passed, %s failed\n' "$passed" "$failed"
   [ "$failed" -eq 0 ]
@@ -142,7 +173,7 @@ tests_on() {
 
 # cost [WORKLOAD]…: compares counts of instructions and traffic with their ceilings.
 cost() {
-  debian valgrind && timeout 1800 npm run --silent cost -- "$@"
+  limited npm run --silent cost -- "$@"
 }
 
 # Packs what has been built into $work/telepathine.tgz.

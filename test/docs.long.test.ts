@@ -9,11 +9,12 @@ import { noPostgres, postgres } from './queue/fixtures/postgres.js'
 const guides = readdirSync(join(top, 'docs'))
   .filter((file) => file.endsWith('.md'))
   .map((file) => `docs/${file}`)
+const chosen = process.env['TELEPATHINE_PAGES']?.match(/\S+/g)
 
 t.jobs = 2
 t.setTimeout(fileMs)
 
-for (const path of ['README.md', ...guides, 'SECURITY.md', 'CONTRIBUTING.md']) {
+for (const path of chosen ?? ['README.md', ...guides, 'SECURITY.md', 'CONTRIBUTING.md']) {
   t.test(`the code in ${path} runs as shown`, async (t) => {
     if (path !== 'docs/postgres.md') return follow(t, path)
     if (noPostgres !== undefined) return void t.pass(path, { skip: noPostgres })

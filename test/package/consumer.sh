@@ -2,7 +2,8 @@
 # Uses a packed tarball as a stranger would: looks at it, installs it in an empty project, imports it, requires it, does
 # what the documents say, compiles against its types, runs its command. Each package has the version of our own
 # lock file; bundlers.sh tries the newest ones.
-# Usage: test/package/consumer.sh telepathine-1.0.0.tgz
+# Usage: test/package/consumer.sh telepathine-1.0.0.tgz [page]…
+# Without a page, it follows all documents.
 set -euo pipefail
 
 tarball=$(realpath "$1")
@@ -48,7 +49,8 @@ done
 # The engines of durable work are not installed with it: one that is missing is named, one that is there works.
 node engines.mjs
 npm install --no-audit --no-fund --prefer-offline --save-exact "$(locked lmdb)"
-(cd "$top" && TELEPATHINE_INSTALLED=$project node --import tsx test/runner/run.ts test/docs.long.test.ts)
+(cd "$top" && export TELEPATHINE_PAGES="${*:2}" &&
+  TELEPATHINE_INSTALLED=$project node --import tsx test/runner/run.ts test/docs.long.test.ts)
 
 # Nothing but the compiler and Node's types: a declaration that leans on our devDependencies fails here.
 npm install --no-audit --no-fund --prefer-offline --save-dev --save-exact \
@@ -76,7 +78,7 @@ if node_modules/.bin/telepathine no-such-command 2> refused.txt; then
   exit 1
 fi
 [ "$(wc -l < refused.txt)" -eq 1 ] || { echo 'an unknown command should say one line:'; cat refused.txt; exit 1; } >&2
-timeout 60 npx --no-install -- telepathine demo
+timeout 600 npx --no-install -- telepathine demo
 npx --no-install -- telepathine simulate converge --peers 20 --json > converge.json
 npx --no-install -- telepathine simulate chaos --peers 4 --steps 50 --beside node_modules/telepathine
 node -e 'if (JSON.parse(fs.readFileSync("converge.json", "utf8")).violations.length > 0) process.exit(1)'

@@ -14,7 +14,7 @@ cp "$top/test/package/fixtures/doors.mjs" .
 echo '{ "name": "giturl", "private": true }' > package.json
 npm install --no-audit --no-fund --prefer-offline "git+file://$top#$(git -C "$top" rev-parse HEAD)"
 node doors.mjs
-(cd "$top" && TAP_GREP=/README/ TELEPATHINE_INSTALLED=$project node --import tsx test/docs.long.test.ts | grep -v SKIP)
+(cd "$top" && TELEPATHINE_PAGES=README.md TELEPATHINE_INSTALLED=$project node --import tsx test/docs.long.test.ts)
 mkdir packed
 tar -xzf "$tarball" -C packed
 diff -r packed/package node_modules/telepathine

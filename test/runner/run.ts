@@ -3,8 +3,8 @@
  *
  *     node --import tsx test/runner/run.ts [--jobs 3] [--complete] <suite or file>…
  *
- * The suite `cases` has the long cases in files of quick tests; `gate` and `long` include it.
- * The suite `web` repeats the tests of web servers and store adapters from the other suites.
+ * The suite `cases` has the long cases in files of quick tests; `long` includes it.
+ * The suite `web` repeats the quick tests and long cases of the store adapters.
  * With `--complete`, a test that is left out for want of a program fails. All output stays in `.tap/logs`.
  */
 import { spawn } from 'node:child_process'
@@ -13,20 +13,41 @@ import { createWriteStream, existsSync, mkdirSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
+import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
 import { fileMs, silenceMs } from '../fixtures/limits.js'
 import { transpiled } from '../fixtures/script.js'
+import { Progress } from './progress.js'
 import { Report } from './report.js'
-import { crowds, filesOf, folderOf, groupsOf, hasLongCases, quickFiles, testEnv, top, webTests } from './suites.js'
+import {
+  crowds,
+  filesOf,
+  folderOf,
+  groupsOf,
+  hasLongCases,
+  quickFiles,
+  sourcesIn,
+  testEnv,
+  top,
+  webFolders,
+} from './suites.js'
+import { transpileAll } from './transpile/cache.mjs'
 
 /** The tests of one process. */
 interface Job {
   readonly name: string
   readonly args: readonly string[]
+  readonly files: number
 }
 
 /** Quick tests end before inlining pays for its compilation, and the other jobs leave no core to the collector. */
-const briefRuns = ['--no-turbo-inlining', '--min-semi-space-size=32', '--single-threaded-gc']
+const briefRuns = [
+  '--no-turbo-inlining',
+  '--min-semi-space-size=32',
+  '--initial-old-space-size=512',
+  '--no-flush-bytecode',
+  '--single-threaded-gc',
+]
 /** The failures of a process that are printed with their diagnostics. */
 const detailedFailures = 10
 const logs = '.tap/logs'
@@ -34,24 +55,33 @@ const logs = '.tap/logs'
 const { values: options, positionals } = parseArgs({
   allowPositionals: true,
   options: {
-    // Tests also wait, so one job more than cores keeps them busy. `freePorts` has twelve ranges.
-    jobs: { type: 'string', default: String(Math.min(availableParallelism() + 1, 8)) },
+    jobs: { type: 'string' },
     complete: { type: 'boolean', default: false },
   },
 })
-const slots = Number(options.jobs)
+const names = positionals.length > 0 ? positionals : ['quick']
+// Half of the quick processes mostly wait. Long tests start processes of their own. `freePorts` has twelve ranges.
+const perCore = names.join() === 'quick' ? 2 : 1
+const slots = Number(options.jobs ?? Math.min(availableParallelism() * perCore, 8))
 if (!Number.isInteger(slots) || slots < 1) throw new Error(`--jobs must be a positive integer, got ${options.jobs}`)
 
 process.chdir(top)
 mkdirSync(logs, { recursive: true })
-const waiting = (positionals.length > 0 ? positionals : ['quick']).flatMap((name) => jobsOf(name))
+const waiting = names.flatMap((name) => jobsOf(name))
 const reports: Report[] = []
+const progress = new Progress(
+  process.stdout,
+  reports,
+  waiting.reduce((sum, { files }) => sum + files, 0),
+)
 const running: (Job | undefined)[] = []
+await transpileAll(['lib', 'simulation', 'test'].flatMap(sourcesIn).map((file) => pathToFileURL(file).href))
 await Promise.all(
   Array.from({ length: slots }, async (_, slot) => {
-    for (let job = next(slot); job !== undefined; job = next(slot)) reports.push(await run(job, slot))
+    for (let job = next(slot); job !== undefined; job = next(slot)) await run(job, slot)
   }),
 )
+progress.end()
 process.exitCode = summarize() ? 0 : 1
 
 /** Takes the first job that can begin. If only crowds are left, the slot that runs one gets them all. */
@@ -68,23 +98,27 @@ function jobsOf(name: string, quick = quickFiles()): Job[] {
   if (name === 'cases') return sharedJobs(name, quick.filter(hasLongCases), 'test/quick.ts', '--long')
   const files = name.endsWith('.ts') && existsSync(name) ? [name] : filesOf(name)
   if (files.length === 0) throw new Error(`an argument must be a suite or a test file, got ${name}`)
-  const jobs = files.map((file) => ({ name: file, args: [file] }))
-  return name === 'gate' || name === 'long' ? [...jobsOf('cases'), ...jobs] : jobs
+  const jobs = files.map((file) => ({ name: file, args: [file], files: 1 }))
+  return name === 'long' ? [...jobsOf('cases'), ...jobs] : jobs
 }
 
 function webJobs(): Job[] {
-  const quick = quickFiles().filter((file) => webTests.quickFolders.includes(folderOf(file)))
-  const long = filesOf('gate').filter((file) => webTests.longFiles.test(file))
-  return [...long, 'quick', 'cases'].flatMap((name) => jobsOf(name, quick))
+  const files = quickFiles().filter((file) => webFolders.includes(folderOf(file)))
+  return ['quick', 'cases'].flatMap((name) => jobsOf(name, files))
 }
 
 function sharedJobs(suite: string, files: readonly string[], ...command: string[]): Job[] {
-  return groupsOf(files).map(([group, folders]) => ({ name: `${suite}/${group}`, args: [...command, ...folders] }))
+  return groupsOf(files).map(([group, folders]) => ({
+    name: `${suite}/${group}`,
+    args: [...command, ...folders],
+    files: files.filter((file) => folders.includes(folderOf(file))).length,
+  }))
 }
 
-async function run({ name, args }: Job, slot: number): Promise<Report> {
+async function run({ name, args }: Job, slot: number): Promise<void> {
   const beganMs = performance.now()
   const report = new Report(name, beganMs)
+  reports.push(report)
   const path = join(logs, `${name.replaceAll(/[/\\]/g, '-')}.tap`)
   const log = createWriteStream(path)
   // The job id selects a range of ports. The process id makes it unlikely that two runners share one.
@@ -117,12 +151,12 @@ async function run({ name, args }: Job, slot: number): Promise<Report> {
 
   const { passed, failures } = report
   const outcome = failures.length === 0 ? 'ok    ' : 'FAILED'
+  progress.erase()
   console.log(`${outcome} ${seconds(performance.now() - beganMs)}  ${name}: ${passed} passed`)
   for (const { name, details } of failures.slice(0, detailedFailures)) {
     console.log(`\n${[name, ...details.slice(0, 80)].map((line) => line.slice(0, 400)).join('\n    ')}`)
   }
   if (failures.length > 0) console.log(`${stderr}\nAll output is in ${path}\n`)
-  return report
 }
 
 /** Returns whether all is well. */

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import {
@@ -10,6 +10,7 @@ import {
   groupsOf,
   hasLongCases,
   quickFiles,
+  suiteOf,
   testEnv,
   testFiles,
   top,
@@ -18,11 +19,39 @@ import {
 const read = (path: string): string => readFileSync(join(top, path), 'utf8')
 const captures = (text: string, pattern: RegExp): string[] => Array.from(text.matchAll(pattern), ([, x = '']) => x)
 
+const onLinux = { skip: process.platform !== 'linux' }
+
 t.test('each test file is in exactly one suite that .ci/run or .ci/deep runs', async (t) => {
-  const inGate = captures(read('.ci/run'), /^step .* suites (\w+)$/gm)
-  const inDeep = captures(read('.ci/deep'), /^ +later (\w+)$/gm)
-  t.strictSame(['quick', ...inGate, ...inDeep].flatMap(filesOf).sort(), testFiles())
   t.match(read('.ci/run'), /^step .* 'npm install && npm test'$/m)
+  t.match(read('.ci/run'), /^step .* tests_on 24 gate web$/m)
+  const inDeep = captures(read('.ci/deep'), /^part (\S+) .*['"] suite\b/gm)
+  t.strictSame(['quick', 'gate', ...inDeep].flatMap(filesOf).sort(), testFiles())
+  t.ok(inDeep.includes('cases'))
+})
+
+t.test('a new long test stays out of the gate', async (t) => {
+  t.equal(suiteOf('test/new/thing.long.test.ts'), 'long-others')
+  t.equal(suiteOf('test/peer/serving/thing.deep.test.ts'), 'long-others')
+})
+
+t.test('each test that runs beside the latest release is repeated beside all', async (t) => {
+  const parts = captures(read('.ci/deep'), /^part (\S+) .* with_all_releases suite\b/gm)
+  t.strictSame(
+    parts.flatMap(filesOf).sort(),
+    testFiles().filter((file) => /\bbesideReleases\b/.test(read(file))),
+  )
+})
+
+t.test('each folder of lib has quick tests', async (t) => {
+  const tested = new Set(
+    quickFiles()
+      .filter((file) => /^ *t\.test\(/m.test(read(file)))
+      .map(folderOf),
+  )
+  t.strictSame(
+    readdirSync(join(top, 'lib')).filter((name) => !name.includes('.') && !tested.has(name)),
+    [],
+  )
 })
 
 t.test('each folder of quick tests runs in exactly one process', async (t) => {
@@ -33,7 +62,7 @@ t.test('each folder of quick tests runs in exactly one process', async (t) => {
 t.test('the runner finds each file with long cases', async (t) => {
   t.strictSame(
     quickFiles().filter(hasLongCases),
-    quickFiles().filter((file) => /^ *long\(/m.test(read(file))),
+    quickFiles().filter((file) => /^ *(long|seeded)\(|, long\]/m.test(read(file))),
   )
 })
 
@@ -54,9 +83,10 @@ t.test('each crowd is a test file', async (t) => {
   )
 })
 
-t.test('.ci/deep declares each part that it defines', { skip: process.platform !== 'linux' }, async (t) => {
-  const help = execFileSync(join(top, '.ci/deep'), ['--help'], { encoding: 'utf8' })
-  t.strictSame(captures(help, /^ {2}(\w+) /gm), captures(read('.ci/deep'), /^part_(\w+)\(\)/gm))
+t.test('the nightly workflow gets each part of .ci/deep', onLinux, async (t) => {
+  const json = execFileSync('bash', [join(top, '.ci/deep'), '--json'], { encoding: 'utf8' })
+  t.strictSame(JSON.parse(json), captures(read('.ci/deep'), /^part (\S+) /gm))
+  t.match(read('.github/workflows/deep.yml'), 'names=$(.ci/deep --json)')
 })
 
 t.test('.taprc has the environment of the runner', async (t) => {

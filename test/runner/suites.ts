@@ -7,34 +7,54 @@ export const top = join(import.meta.dirname, '../..')
 /** The environment of all tests. .taprc repeats it for `npx tap`. */
 export const testEnv = { TELEPATHINE_CHECKS: '1', TAP_TYPE_STRIP_ONLY: '1' } as const
 
+/** The long tests that `.ci/run` runs. Slow files come first, so that no core is idle at the end. */
+export const gateFiles: readonly string[] = [
+  'common/disk/stored',
+  'peer/events/exit-hook',
+  'queue/postgres/engine',
+  'peer/serving/user-server',
+  'cluster/upgrade',
+  'cluster/deploy',
+  'queue/postgres/schema',
+  'queue/lmdb/engine',
+  'package/surface',
+  'cluster/signed',
+  'socketio/index',
+  'fuzz/fuzz',
+  'simulation/search/switches',
+  'runner/parts',
+  'cluster/hostile',
+  'peer/stop-registry',
+  'cluster/sealed',
+  'peer/serving/server-clients',
+  'peer/serving/fastify',
+].map((name) => `test/${name}.long.test.ts`)
+
 /**
- * The long tests that `.ci/deep` runs, by part. An entry is the beginning of a path, and the first part that has one
- * gets the file. Slow files come first. All other long tests are the suite `gate`, which `.ci/run` runs.
+ * All other long tests, by the part of `.ci/deep` that runs them. An entry is the beginning of a path, and the first
+ * part that has one gets the file. Slow files come first.
  */
 export const deepSuites: Readonly<Record<string, readonly string[]>> = {
-  brokers: [
-    'test/queue/amqp/',
-    'test/queue/locks.',
-    'test/cluster/durable.',
-    'test/queue/jetstream/',
-    'test/work/schedules/scheduler.',
-  ],
-  postgres: [
-    'test/cluster/postgres.deep.',
-    'test/cluster/entities.deep.',
-    'test/cluster/stores.deep.',
-    'test/cluster/postgres-upgrade.',
-    'test/queue/postgres/transactions.deep.',
-  ],
-  upgrade: ['test/cluster/upgrade.deep.', 'test/cluster/restarts.', 'test/cluster/deploy.deep.'],
-  simulation: [
+  'brokers-engines': ['test/queue/engine.', 'test/queue/amqp/', 'test/queue/jetstream/'],
+  'brokers-faults': ['test/queue/locks.', 'test/cluster/durable.', 'test/work/schedules/scheduler.'],
+  'postgres-engine': ['test/cluster/postgres.long.', 'test/cluster/postgres-upgrade.', 'test/queue/postgres/'],
+  'postgres-faults': ['test/cluster/postgres.deep.', 'test/cluster/entities.deep.', 'test/cluster/stores.deep.'],
+  'upgrade-releases': ['test/cluster/upgrade.deep.'],
+  'upgrade-restarts': ['test/cluster/restarts.', 'test/cluster/deploy.deep.'],
+  'simulation-large': [
     'test/simulation/scenarios/cluster.',
     'test/simulation/scenarios/chaos.deep.',
     'test/gossip/joining/joining.deep.',
   ],
+  'simulation-seeds': ['test/simulation/search/', 'test/simulation/'],
   network: ['test/cluster/namespaces.', 'test/cluster/proxies.', 'test/socketio/recovery/recovery.deep.'],
   browser: ['test/dashboard/', 'test/cluster/chat.'],
-  programs: ['test/docs.', 'test/examples.', 'test/cluster/apps.', 'test/cli/'],
+  'programs-examples': ['test/docs.', 'test/examples.', 'test/cluster/apps.'],
+  'programs-commands': ['test/cli/'],
+  'guides-install': ['test/readme.'],
+  'long-core': ['test/gossip/', 'test/host/', 'test/net/', 'test/common/', 'test/cluster/authority.'],
+  'long-work': ['test/cluster/entities', 'test/work/', 'test/queue/', 'test/entities/'],
+  'long-others': ['test/'],
 }
 
 /** Each of these needs so much CPU that two together miss their deadlines on two cores. They take turns. */
@@ -49,23 +69,17 @@ export const crowds: readonly string[] = [
   'test/socketio/recovery/recovery.deep.test.ts',
 ]
 
-/** The tests of web servers and store adapters, which depend on how each version of Node.js implements HTTP. */
-export const webTests = {
-  quickFolders: ['http', 'peer', 'socketio', 'stores'],
-  longFiles: /^test\/(http\/|peer\/serving\/|socketio\/index\.|stores\/)/,
-}
-
-/** These start first in the suite `gate`, so that no core is idle at the end. */
-const slowInGate = ['test/queue/', 'test/simulation/', 'test/work/', 'test/cluster/']
+/** The quick tests of these folders depend on how each version of Node.js implements HTTP. */
+export const webFolders: readonly string[] = ['stores']
 
 /**
  * The folders whose quick tests share a process; all other folders share one more. Each process loads and optimises
  * the library anew, which takes seconds. Slow groups come first, so that no core is idle at the end.
  */
 const groups: Readonly<Record<string, readonly string[]>> = {
-  sockets: ['net', 'http', 'files', 'apps', 'netcluster'],
-  calls: ['queue', 'work', 'entities', 'stores', 'servent', 'nanite', 'socketio'],
-  protocol: ['gossip', 'simulation', 'host', 'peer', 'maps', 'cluster', 'fuzz'],
+  calls: ['work', 'entities', 'stores', 'servent', 'nanite', 'pubsub', 'queue'],
+  protocol: ['maps', 'host', 'gossip', 'simulation', 'fuzz', 'peer', 'cluster'],
+  sockets: ['socketio', 'net', 'http', 'netcluster'],
 }
 
 /** The folders of some files, by the process that runs them. */
@@ -81,12 +95,18 @@ export function hasLongCases(file: string): boolean {
   return /^import .*\/long\.js'$/m.test(readFileSync(join(top, file), 'utf8'))
 }
 
-/** The paths of all test files, from the top of the project. */
-export function testFiles(): string[] {
-  return readdirSync(join(top, 'test'), { recursive: true, encoding: 'utf8' })
-    .filter((file) => file.endsWith('.test.ts'))
-    .map((file) => `test/${file.replaceAll(sep, '/')}`)
+/** The paths of the TypeScript files below a folder, from the top of the project. */
+export function sourcesIn(folder: string): string[] {
+  return readdirSync(join(top, folder), { recursive: true, encoding: 'utf8' })
+    .filter((file) => file.endsWith('.ts'))
+    .map((file) => `${folder}/${file.replaceAll(sep, '/')}`)
     .sort()
+}
+
+const allTests = sourcesIn('test').filter((file) => file.endsWith('.test.ts'))
+
+export function testFiles(): string[] {
+  return [...allTests]
 }
 
 function isLong(file: string): boolean {
@@ -103,18 +123,24 @@ export function folderOf(file: string): string {
   return name === undefined ? '.' : folder
 }
 
+/** The part that repeats a file beside all releases, if the file runs beside the latest. */
+export function releaseSuiteOf(file: string): string | undefined {
+  if (!/^import \{[^}]*\bbesideReleases\b/m.test(readFileSync(join(top, file), 'utf8'))) return undefined
+  return ['gossip', 'simulation'].includes(folderOf(file)) ? 'releases-simulated' : 'releases-real'
+}
+
 /** The files of a suite; none if there is no such suite. `long` has those of `gate` and of all parts. */
 export function filesOf(suite: string): string[] {
-  if (suite === 'quick') return quickFiles()
-  const long = testFiles().filter(isLong)
-  if (suite === 'long') return long
-  const files = long.filter((file) => suiteOf(file) === suite)
-  const first = (deepSuites[suite] ?? slowInGate).flatMap((start) => files.filter((file) => file.startsWith(start)))
+  if (suite === 'long') return testFiles().filter(isLong)
+  if (suite === 'gate') return [...gateFiles]
+  if (suite.startsWith('releases-')) return testFiles().filter((file) => releaseSuiteOf(file) === suite)
+  const files = testFiles().filter((file) => suiteOf(file) === suite)
+  const first = (deepSuites[suite] ?? []).flatMap((start) => files.filter((file) => file.startsWith(start)))
   return [...new Set([...first, ...files])]
 }
 
-function suiteOf(file: string): string | undefined {
-  const [part] = Object.entries(deepSuites).find(([, starts]) => starts.some((start) => file.startsWith(start))) ?? []
-  // A file with this name is too slow for the gate, and must be listed.
-  return part ?? (file.endsWith('.deep.test.ts') ? undefined : 'gate')
+export function suiteOf(file: string): string {
+  if (!isLong(file)) return 'quick'
+  if (gateFiles.includes(file)) return 'gate'
+  return Object.entries(deepSuites).find(([, starts]) => starts.some((start) => file.startsWith(start)))![0]
 }

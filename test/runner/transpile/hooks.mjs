@@ -1,23 +1,9 @@
 /**
- * Module hooks that load TypeScript as esbuild has transpiled it, with source maps. A file is transpiled once for all
- * processes, and keeps its URL. tsx takes twice as long to load the library, and its code names each closure at run time.
+ * Module hooks that give each source its transpiled code, under its own URL. tsx takes about twice as long to load the
+ * library, and its code is slower, as it names each closure at run time.
  */
-import { hash, randomUUID } from 'node:crypto'
-import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
-import { createRequire } from 'node:module'
-import { join } from 'node:path'
-
-const require = createRequire(import.meta.url)
-const { version } = require('esbuild/package.json')
-const cache = join(import.meta.dirname, '../../../node_modules/.cache/telepathine/transpiled')
-
-const options = {
-  loader: 'ts',
-  target: 'node20.19',
-  sourcemap: 'inline',
-  sourcesContent: false,
-  tsconfigRaw: { compilerOptions: { verbatimModuleSyntax: true } },
-}
+import { existsSync } from 'node:fs'
+import { transpiled } from './cache.mjs'
 
 export function resolve(specifier, context, next) {
   // In the sources, the thread of a queue registers tsx for itself.
@@ -33,17 +19,4 @@ export function resolve(specifier, context, next) {
 export function load(url, context, next) {
   if (!/^file:[^?]*\.m?ts(\?|$)/.test(url)) return next(url, context)
   return { format: 'module', source: transpiled(url), shortCircuit: true }
-}
-
-function transpiled(url) {
-  const text = readFileSync(new URL(url), 'utf8')
-  const file = join(cache, hash('sha256', JSON.stringify([version, options, url]) + text))
-  if (existsSync(file)) return readFileSync(file, 'utf8')
-  const { code } = require('esbuild').transformSync(text, { ...options, sourcefile: url })
-  // Another process must not read half a file.
-  const draft = `${file}.${randomUUID()}`
-  mkdirSync(cache, { recursive: true })
-  writeFileSync(draft, code)
-  renameSync(draft, file)
-  return code
 }

@@ -1,0 +1,112 @@
+# shellcheck shell=bash
+# The parts of .ci/deep: how they are declared, chosen and resumed. Needs .ci/steps.sh.
+
+names=()
+declare -A abouts=() commands=() chosen=()
+
+# part NAME ABOUT WORD…: declares a part. The words are the command that runs its steps.
+part() {
+  names+=("$1")
+  abouts[$1]=$2
+  commands[$1]=${*:3}
+}
+
+usage() {
+  local name
+  cat << 'END'
+Usage: .ci/deep [--changed <commit>] [--again] [--json] [part]…
+Without a part or --changed, all parts run. A name also stands for the parts that begin with it: search for search-work.
+A part that has passed on the same commit, with the same uncommitted changes and SEED, does not run again.
+
+  --changed <commit>  adds the parts that the changes since this commit touch, uncommitted ones too
+  --again             also runs the parts that have passed
+  --json              prints the names of the chosen parts, and runs none
+
+END
+  for name in "${names[@]}"; do printf '  %-23s %s\n' "$name" "${abouts[$name]}"; done
+}
+
+refuse() {
+  echo "$1" >&2
+  exit 2
+}
+
+# choose NAME…
+choose() {
+  local wanted name found
+  for wanted in "$@"; do
+    found=
+    for name in "${names[@]}"; do
+      if [[ $wanted == all || $name == "$wanted" || $name == "$wanted"-* ]]; then chosen[$name]=1 found=1; fi
+    done
+    [ -n "$found" ] || refuse "a part must be one of ${names[*]}, got $wanted"
+  done
+}
+
+# choose_changed COMMIT
+choose_changed() {
+  local commit touched
+  commit=$(git rev-parse --quiet --verify --end-of-options "$1^{commit}") ||
+    refuse "--changed must name a commit of this repository, got ${1:-nothing}"
+  install_once >&2
+  touched=$({ git diff -z --name-only --no-renames "$commit" -- && git ls-files -z --others --exclude-standard; } |
+    node --import tsx test/runner/changes.ts)
+  # shellcheck disable=SC2086 # one word for each part
+  choose $touched
+}
+
+install_once() {
+  [ -d node_modules ] || step 'install' npm ci --no-audit --no-fund --engine-strict
+  stop_if_failed
+}
+
+# Prints a hash of all that a result holds for. Fails outside a clone.
+state() {
+  [ -e .git ] && {
+    echo "${SEED:-} ${FC_SEED:-} $(node --version)" && git rev-parse HEAD && git diff --binary --no-ext-diff HEAD -- &&
+      git ls-files -z --others --exclude-standard | xargs -0 -r sha256sum --
+  } | git hash-object --stdin
+}
+
+# run_part NAME AGAIN: the record of a part that has passed has the state in its first line, and then the counts.
+run_part() {
+  local part=$1 record=.tap/deep/$1 before first steps name
+  before=$(state) || before=
+  if [ -z "$2" ] && [ -e "$record" ] && [ "$(head -n 1 "$record")" = "$before" ]; then
+    printf '\n=== %s has passed before; --again repeats it\n' "$part"
+    cp "$record" "$work/$part, in an earlier run.log"
+    echo "ok 0 $part, in an earlier run" >> "$work/steps"
+    return
+  fi
+  rm -f "$record"
+  first=$(($(wc -l < "$work/steps") + 1))
+  ${commands[$part]}
+  steps=$(tail -n "+$first" "$work/steps")
+  if grep -qv '^ok ' <<< "$steps" || [ -z "$before" ] || [ "$(state)" != "$before" ]; then return; fi
+  mkdir -p .tap/deep
+  { echo "$before" && while read -r _ _ name; do counts_of "$name"; done <<< "$steps"; } > "$record"
+}
+
+# run_parts ARGUMENT…: see usage.
+run_parts() {
+  local name again='' json='' rest=all parts=() quoted=''
+  while [ $# -gt 0 ]; do
+    case $1 in
+      -h | --help) usage; return ;;
+      --json) json=1 ;;
+      --again) again=1 ;;
+      --changed) choose_changed "${2:-}"; rest=''; shift ;;
+      *) choose "$1"; rest='' ;;
+    esac
+    shift
+  done
+  [ -z "$rest" ] || choose "$rest"
+  for name in "${names[@]}"; do
+    [ -z "${chosen[$name]:-}" ] || parts+=("$name") quoted+="\"$name\","
+  done
+  [ -z "$json" ] || { echo "[${quoted%,}]"; return; }
+  echo "parts: ${parts[*]:-none}"
+  install_once
+  for name in "${parts[@]}"; do run_part "$name" "$again"; done
+  finish
+}

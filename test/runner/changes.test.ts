@@ -1,0 +1,35 @@
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { partsByPath, partsOf, repeats } from './changes.js'
+import { top } from './suites.js'
+
+t.test('a source touches the parts of its row and of its own tests', async (t) => {
+  const parts = ['cases', 'guides-package', 'long-others', 'programs', 'releases-real', 'runtimes']
+  t.strictSame(partsOf(['lib/servent/new.ts', 'CHANGELOG.md']), parts)
+})
+
+t.test('a test touches the parts that run it', async (t) => {
+  t.strictSame(partsOf(['test/queue/amqp/keys.long.test.ts']), ['brokers-engines', 'newer'])
+  t.strictSame(partsOf(['test/cluster/upgrade.long.test.ts']), ['nodes-20', 'releases-real'])
+  t.strictSame(partsOf(['test/files/sync.test.ts']), ['archive', 'cases', 'nodes', 'releases-real'])
+})
+
+t.test('a file with unknown users touches all parts', async (t) => {
+  for (const path of ['lib/new/a.ts', 'lib/common/errors.ts', 'test/fixtures/until.ts', 'package.json', '.ci/deep']) {
+    t.strictSame(partsOf(['CHANGELOG.md', path]), ['all'], path)
+  }
+})
+
+t.test('the tables name only paths and parts that exist', async (t) => {
+  const script = readFileSync(join(top, '.ci/deep'), 'utf8')
+  const names = [...Object.values(partsByPath), ...Object.values(repeats)].join(' ').match(/\S+/g) ?? []
+  t.strictSame(
+    names.filter((name) => !new RegExp(`^part ${name}[ -]`, 'm').test(script)),
+    [],
+  )
+  t.strictSame(
+    Object.keys(partsByPath).filter((path) => !existsSync(join(top, path))),
+    [],
+  )
+})

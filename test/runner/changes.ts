@@ -1,0 +1,92 @@
+/** Chooses the parts of `.ci/deep` that changed files touch. As a program it reads paths, each ended by a zero byte. */
+import { text } from 'node:stream/consumers'
+import { hasLongCases, releaseSuiteOf, suiteOf, testFiles } from './suites.js'
+
+const packaging = 'archive guides bundlers projects runtimes'
+const protocol = 'long seeds search simulation cost fuzz releases upgrade network'
+const sockets = `${protocol} nodes runtimes programs guides-package`
+const durable = 'long search simulation cost fuzz brokers newer postgres redis releases upgrade network'
+const layer = 'long-others programs guides-package runtimes'
+
+/**
+ * The parts by the beginning of a path. The first row that fits counts, and a path without a row touches all parts.
+ * A folder of sources also touches the parts of its own tests.
+ */
+export const partsByPath: Readonly<Record<string, string>> = {
+  'lib/gossip/': protocol,
+  'lib/maps/': `${protocol} ${layer}`,
+  'lib/net/': sockets,
+  'lib/host/': sockets,
+  'lib/peer/': sockets,
+  'lib/work/': `${durable} ${layer} seeds browser`,
+  'lib/queue/': `${durable} ${layer} nodes bundlers projects`,
+  'lib/entities/': `${layer} long-work search-work simulation-seeds postgres browser`,
+  'lib/stores/': `${layer} cost postgres redis bundlers nodes`,
+  'lib/socketio/': `${layer} network browser upgrade-restarts nodes`,
+  'lib/http/': `${layer} network browser fuzz nodes bundlers`,
+  'lib/metrics/': `${layer} browser`,
+  'lib/dashboard/': 'browser bundlers',
+  'lib/apps/': `${layer} fuzz nodes`,
+  'lib/files/': `${layer} nodes`,
+  'lib/nanite/': layer,
+  'lib/netcluster/': `${layer} fuzz nodes`,
+  'lib/pubsub/': `${layer} redis`,
+  'lib/servent/': layer,
+  'lib/cli/': `${layer} archive seeds network`,
+  'simulation/': 'long seeds search releases programs guides-package browser',
+  'examples/': 'programs guides-package browser network redis',
+  'build/': `${packaging} cost audit`,
+  'bench/': 'cost',
+  'docs/api/': '',
+  // Tests run the programs of the guides behind proxies, in the browser and with each driver.
+  'docs/': 'guides-package programs-examples network browser postgres-engine long-others projects',
+  'README.md': 'long-others guides programs bundlers archive',
+  'CONTRIBUTING.md': 'guides-package',
+  'SECURITY.md': 'guides-package',
+  'ALGORITHM.md': '',
+  'ARCHITECTURE.md': '',
+  'CHANGELOG.md': '',
+  '.github/': '',
+}
+
+/** The parts that repeat test files on other versions of a program, or with the package. */
+export const repeats: Readonly<Record<string, string>> = {
+  'test/queue/postgres/': 'postgres-routes postgres-newest-engine',
+  'test/cluster/postgres.': 'postgres-newest',
+  'test/queue/amqp/': 'newer',
+  'test/queue/jetstream/': 'newer',
+  'test/queue/engine.': 'newer',
+  'test/gossip/joining/leaving.': 'nodes',
+  'test/docs.': 'guides-package bundlers',
+}
+
+/** Names for `.ci/deep`, or `all`. */
+export function partsOf(paths: readonly string[]): string[] {
+  const tests = testFiles()
+  const parts = paths.flatMap((path) => {
+    if (tests.includes(path)) return [...suitesOf(path), ...repeatsOf(path)]
+    const start = Object.keys(partsByPath).find((each) => path.startsWith(each))
+    if (start === undefined) return 'all'
+    const ownTests = tests.filter((file) => file.startsWith(`test/${start.replace(/^lib\//, '')}`))
+    // A long case of any folder may use this code.
+    const cases = /^(lib|simulation)\//.test(path) ? ['cases'] : []
+    return [...partsByPath[start]!.split(' '), ...ownTests.flatMap(suitesOf), ...cases]
+  })
+  return parts.includes('all') ? ['all'] : [...new Set(parts)].filter(Boolean).sort()
+}
+
+function suitesOf(file: string): string[] {
+  const suites = [suiteOf(file), releaseSuiteOf(file), hasLongCases(file) ? 'cases' : undefined]
+  return suites.filter((suite): suite is string => suite !== undefined && suite !== 'quick' && suite !== 'gate')
+}
+
+function repeatsOf(file: string): string[] {
+  const suite = suiteOf(file)
+  if (suite === 'quick') return ['nodes', 'archive']
+  const listed = Object.entries(repeats).flatMap(([start, parts]) => (file.startsWith(start) ? parts.split(' ') : []))
+  return suite === 'gate' ? ['nodes-20', ...listed] : listed
+}
+
+if (process.argv[1] === import.meta.filename) {
+  console.log(partsOf((await text(process.stdin)).split('\0').filter(Boolean)).join(' '))
+}

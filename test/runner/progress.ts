@@ -1,0 +1,43 @@
+import type { Report } from './report.js'
+
+interface Output {
+  readonly isTTY?: boolean
+  readonly columns?: number
+  write(text: string): unknown
+}
+
+const eraseLine = '\r\u001B[K'
+
+/** A line in a terminal that shows how far the tests are. A pipe or a file gets nothing. */
+export class Progress {
+  readonly #output: Output
+  readonly #timer: NodeJS.Timeout | undefined
+
+  /** @param reports grows while processes start */
+  constructor(output: Output, reports: readonly Report[], files: number) {
+    this.#output = output
+    if (!output.isTTY) return
+    const beganAt = Date.now()
+    const sum = (count: (report: Report) => number): number => reports.reduce((all, each) => all + count(each), 0)
+    this.#timer = setInterval(() => {
+      const line = [
+        `${sum(({ times }) => times.size)} of ${files} files`,
+        `${sum(({ passed }) => passed)} passed`,
+        `${sum(({ failures }) => failures.length)} failed`,
+        `${Math.floor((Date.now() - beganAt) / 1_000)} s`,
+      ].join(', ')
+      // A line that wraps could not be erased.
+      output.write(eraseLine + line.slice(0, (output.columns || 80) - 1))
+    }, 500)
+  }
+
+  /** Makes room for other output. The line returns below that. */
+  erase(): void {
+    if (this.#output.isTTY) this.#output.write(eraseLine)
+  }
+
+  end(): void {
+    clearInterval(this.#timer)
+    this.erase()
+  }
+}
