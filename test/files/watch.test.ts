@@ -189,18 +189,20 @@ async function withReusedInode(t: Test) {
   const clock = withoutPolls(t)
   const folder = await emptyFolder(t)
   for (const name of ['x', 'y']) writeFileSync(join(folder, name), name)
-  const identity = { ino: statSync(folder).ino, birthtimeMs: 1 }
+  const identity = { ino: statSync(folder).ino, birthtimeMs: 1, ctimeMs: 1 }
   const stat = stub(promises, 'stat').callsFake(async (path) => Object.assign(statSync(path), identity))
   syncBuiltinESMExports()
   t.teardown(() => (stat.restore(), syncBuiltinESMExports()))
   const replaced = stub()
   const watch = await Watch.open(folder, 1, { settled: stub(), failed: (error) => t.error(error), replaced })
   t.teardown(() => watch.close())
+  identity.ctimeMs++
+  await watch.checkRoot()
   const replace = (mode: number): void => {
     rmSync(folder, { recursive: true })
     mkdirSync(folder)
     chmodSync(folder, mode)
-    identity.birthtimeMs++
+    identity.birthtimeMs = ++identity.ctimeMs
   }
   return { clock, folder, watch, replace, replaced }
 }
