@@ -11,7 +11,7 @@ permissions:
 jobs:
   gate:
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 45
     # The script installs its servers from Debian 12, as root.
     container:
       image: node:20.20.2-bookworm

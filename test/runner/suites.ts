@@ -38,7 +38,8 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   'brokers-engines': ['test/queue/engine.', 'test/queue/amqp/', 'test/queue/jetstream/'],
   'brokers-faults': ['test/queue/locks.', 'test/cluster/durable.', 'test/work/schedules/scheduler.'],
   'postgres-engine': ['test/cluster/postgres.long.', 'test/cluster/postgres-upgrade.', 'test/queue/postgres/'],
-  'postgres-faults': ['test/cluster/postgres.deep.', 'test/cluster/entities.deep.', 'test/cluster/stores.deep.'],
+  'postgres-faults': ['test/cluster/postgres.deep.'],
+  'postgres-entities': ['test/cluster/entities.deep.', 'test/cluster/stores.deep.'],
   'upgrade-releases': ['test/cluster/upgrade.deep.'],
   'upgrade-restarts': ['test/cluster/restarts.', 'test/cluster/deploy.deep.'],
   'simulation-large': [
