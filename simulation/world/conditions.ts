@@ -1,3 +1,5 @@
+import { describe } from '../../lib/common/arguments.js'
+
 /** Behaviour of one direction of a link between two machines. */
 export interface Conditions {
   /** Probability that a datagram gets lost, 0 .. 1. Streams retransmit: for them, loss shows as delay. */
@@ -10,6 +12,11 @@ export interface Conditions {
   readonly reordering: number
   /** Probability that one bit of a datagram flips, 0 .. 1. Streams are not affected. */
   readonly corruption: number
+  /**
+   * Largest IP packet, bytes; default `Infinity`. A datagram vanishes if it exceeds this with the 28 bytes of its IPv4
+   * and UDP headers. Streams are not affected.
+   */
+  readonly mtu?: number
   /** Whether datagrams (UDP) get through at all. */
   readonly datagrams: boolean
   /** Whether streams (TCP) get through at all. */
@@ -19,6 +26,12 @@ export interface Conditions {
 /** Conditions to change. Those that are left out or `undefined` stay. */
 export type ConditionChanges = { readonly [Name in keyof Conditions]?: Conditions[Name] | undefined }
 
+/** Headers of IPv4 and UDP: simulated machines have IPv4 addresses. */
+export const packetHeaderBytes = 28
+
+/** Every IPv4 link carries packets of this size (RFC 791). */
+const mtuMin = 68
+
 /** A good local network. */
 export const localNetwork: Conditions = {
   loss: 0,
@@ -26,6 +39,7 @@ export const localNetwork: Conditions = {
   duplication: 0,
   reordering: 0,
   corruption: 0,
+  mtu: Infinity,
   datagrams: true,
   streams: true,
 }
@@ -43,6 +57,10 @@ export function checkConditions(conditions: Conditions): Conditions {
   const [least, most] = conditions.latencyMs
   if (!(least >= 0 && most >= least && most < Infinity)) {
     throw new RangeError(`latencyMs must be [least, most] with 0 <= least <= most, got [${least}, ${most}]`)
+  }
+  const { mtu = Infinity } = conditions
+  if (mtu !== Infinity && !(Number.isInteger(mtu) && mtu >= mtuMin)) {
+    throw new RangeError(`mtu must be an integer from ${mtuMin}, or Infinity, got ${describe(mtu)}`)
   }
   return conditions
 }

@@ -135,6 +135,24 @@ t.test('a datagram above the size limit is dropped', async (t) => {
   t.strictSame(b.events, [`datagram ${a.machine.name} 1400 bytes`])
 })
 
+t.test('an MTU drops the datagrams that exceed it with their headers, in one direction, and no frames', async (t) => {
+  const { world, hosts: two } = hosts(2, { latencyMs: [1, 1] })
+  const [a, b] = pair(two)
+  world.network.link(0, 1, { mtu: 1_280 })
+  for (const size of [1_253, 1_252]) a.transport.sendDatagram(b.machine.name, [new Uint8Array(size)])
+  b.transport.sendDatagram(a.machine.name, [new Uint8Array(1_400)])
+  world.run(10)
+  t.strictSame(b.events.splice(0), [`datagram ${a.machine.name} 1252 bytes`])
+  t.strictSame(a.events, [`datagram ${b.machine.name} 1400 bytes`])
+  a.transport.sendFrame(b.machine.name, [new Uint8Array(5_000)])
+  world.run(10)
+  t.strictSame(b.events.splice(0), [`up ${a.machine.name}`, `frame ${a.machine.name} 5000 bytes`])
+  world.network.heal()
+  a.transport.sendDatagram(b.machine.name, [new Uint8Array(1_400)])
+  world.run(10)
+  t.strictSame(b.events, [`datagram ${a.machine.name} 1400 bytes`])
+})
+
 t.test('a slow uplink queues datagrams and drops those that would wait too long', async (t) => {
   const { world, hosts: two } = hosts(2, { latencyMs: [0, 0] })
   const [a, b] = pair(two)
@@ -150,6 +168,9 @@ t.test('invalid conditions and peers are refused', async (t) => {
   const { world } = hosts(2)
   t.throws(() => world.network.set({ loss: 2 }), { message: 'loss must be from 0 to 1, got 2' })
   t.throws(() => world.network.link(0, 1, { latencyMs: [3, 1] }), { message: /latencyMs must be \[least, most\]/ })
+  for (const mtu of [0, 1.28, NaN, null, '1280']) {
+    t.throws(() => world.network.set({ mtu: mtu as number }), { message: /^mtu must be an integer from 68, or Inf/ })
+  }
   t.throws(() => world.network.cut(0, 2), { message: 'index must be an integer from 0 to 1, got 2' })
   t.throws(() => world.network.clog(-1, 0, 10), { message: 'index must be an integer from 0 to 1, got -1' })
 })
