@@ -2,8 +2,10 @@ import t from 'tap'
 import { Reader } from '../../../lib/gossip/wire/bytes.js'
 import { clusterTag, Message, readHeader } from '../../../lib/gossip/wire/message.js'
 import { defaultConfig } from '../../../lib/gossip/config.js'
+import { sumBytes, sumStart } from '../../../lib/common/pure/hash.js'
+import { Simulation } from '../../../simulation/index.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
-import { fail } from '../fixtures/failures.js'
+import { fail, ringOf } from '../fixtures/failures.js'
 import { long } from '../../fixtures/long.js'
 
 /** The first byte after the header of each broadcast: ring 0 or 1, or 2 for a message that is not relayed. */
@@ -162,4 +164,44 @@ t.test('an exit names no reader if it cannot repeat all that has no receipt', as
   }
   t.strictSame(readersAfter(0, 80), [cluster.peers[1]!.name], 'below 4 MiB')
   t.strictSame(readersAfter(80, 90), [])
+})
+
+for (const peers of [3, 10]) {
+  t.test(`values of each size around a datagram reach ${peers} peers at once over an MTU of 1,280`, async (t) => {
+    const sim = new Simulation({ peers })
+    // The simulator counts the headers of IPv4. Those of IPv6 and a seal take 60 bytes more.
+    sim.network.set({ mtu: 1_220 })
+    await sim.run(3_000)
+    const writer = sim.peers[0]!
+    const late: number[] = []
+    for (let bytes = 1_000; bytes <= 1_400; bytes += 10) {
+      writer.set('config', 'x'.repeat(bytes))
+      await sim.run(30)
+      if (sim.peers.some((peer) => peer.getRemote(writer.name, 'config') !== writer.get('config'))) late.push(bytes)
+    }
+    t.strictSame(late, [])
+  })
+}
+
+t.test('the larger datagram of an earlier release is accepted, and relayed over connections', async (t) => {
+  const cluster = Cluster.formed(5)
+  const [writer, relay, ...others] = ringOf(cluster) as [Peer, Peer, ...Peer[]]
+  const value = 'x'.repeat(1_280)
+  cluster.keepsMessages = true
+  writer.silent = true
+  writer.set('k', value)
+  const batch = cluster.messages.splice(0)[0]!.bytes
+  const reader = new Reader(batch)
+  readHeader(reader, clusterTag(defaultConfig.cluster))
+  // The arc reaches around the ring, up to the writer.
+  new DataView(batch.buffer).setUint32(reader.at + 1, writer.gossip.peer(writer.name)!.place)
+  const datagram = new Uint8Array([...batch, 0, 0, 0, 0])
+  new DataView(datagram.buffer).setUint32(batch.length, sumBytes(sumStart, batch, 0, batch.length))
+  relay.receive(datagram, 'datagram', writer.name)
+  t.strictSame(
+    cluster.messages.map(({ via }) => via),
+    ['stream', 'stream', 'stream'],
+  )
+  cluster.run(2)
+  t.ok([relay, ...others].every((peer) => peer.get(writer, 'k') === value))
 })

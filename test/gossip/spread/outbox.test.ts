@@ -5,6 +5,7 @@ import type { Send } from '../../../lib/gossip/effects.js'
 import type { Member } from '../../../lib/gossip/membership/member.js'
 import { Message, readHeader } from '../../../lib/gossip/wire/message.js'
 import { open, Outbox } from '../../../lib/gossip/spread/outbox.js'
+import { sealBytes } from '../../../lib/net/auth/seal.js'
 import { holds } from '../../fixtures/holds.js'
 import { Home, nameOf } from '../fixtures/members.js'
 
@@ -38,10 +39,10 @@ t.test('small messages are sent as datagrams, large ones over connections', asyn
   t.equal(new Office(false).send(10), 'stream')
 })
 
-t.test('a datagram with its checksum stays within maxDatagramBytes', async (t) => {
+t.test('the largest datagram fills an MTU of 1,280, with a seal and the headers of IPv6 and UDP', async (t) => {
   const office = new Office()
   office.outbox.send('news', office.member, [new Uint8Array(office.outbox.datagramBytesMax)])
-  t.equal(office.sent()?.bytes.length, office.home.config.maxDatagramBytes)
+  t.equal(office.sent()!.bytes.length + sealBytes + 40 + 8, 1_280)
 })
 
 t.test('after three unanswered datagrams, small messages use the connection until one is answered', async (t) => {
