@@ -5,6 +5,7 @@ import { EffectQueue } from '../../../lib/gossip/effect-queue.js'
 import { functionSeed, Seeds } from '../../../lib/gossip/joining/seeds.js'
 import type { Member } from '../../../lib/gossip/membership/member.js'
 import type { Requests } from '../../../lib/gossip/spread/requests.js'
+import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { bytesOf, Home, nameOf } from '../fixtures/members.js'
 
 function setting() {
@@ -112,4 +113,42 @@ t.test('listed addresses wait while the peer copies its cluster', async (t) => {
   t.strictSame(names(1_000), [])
   world.isCopying = false
   t.strictSame(names(1_100), [nameOf(1)])
+})
+
+/** Counts a peer's refused connections, by second. It reports at most 100 in each, so that a loop of dials ends. */
+function refusals(cluster: Cluster, peer: Peer): number[] {
+  const counts = Array.from({ length: 30 }, () => 0)
+  const [refused, since] = [peer.refused.bind(peer), cluster.now]
+  peer.refused = (name) => {
+    if (++counts[Math.floor((cluster.now - since) / 1_000)]! <= 100) refused(name)
+  }
+  return counts
+}
+
+t.test('a stopped seed gets one dial and one probe a second, also if no datagram holds all members', async (t) => {
+  const cluster = Cluster.formed(2, { maxDatagramBytes: 250 })
+  const [seed, peer] = cluster.peers as [Peer, Peer]
+  for (let i = 0; i < 30; i++) {
+    const visitor = cluster.add().start(1, [peer])
+    cluster.run(200)
+    visitor.leave()
+  }
+  const counts = refusals(cluster, peer)
+  seed.leave()
+  cluster.run(5_000)
+  const before = peer.gossip.stats.exchanges.regular
+  cluster.run(5_000)
+  t.strictSame(counts.slice(5, 10), [1, 1, 1, 1, 1])
+  t.equal(peer.gossip.stats.exchanges.regular - before, 10)
+})
+
+t.test('two seeds that refuse each other pause between dials, also if no datagram holds their logs', async (t) => {
+  const cluster = new Cluster()
+  const [a, b] = [cluster.add(), cluster.add()]
+  const counts = refusals(cluster, a)
+  cluster.refusesStreams = true
+  for (const peer of [a, b]) peer.start(1, [a, b]).set('large', 'x'.repeat(5_000))
+  cluster.run(15_000)
+  t.ok(Math.max(...counts.slice(10)) <= 4, counts.join(' '))
+  t.match(a.reported('rejected').at(-1), { from: b.name, cause: 'blocked' })
 })
