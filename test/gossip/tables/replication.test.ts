@@ -6,7 +6,7 @@ import { Shared } from '../../../lib/maps/shared.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Simulation } from '../../../simulation/index.js'
 import { type MemoryTransport, World } from '../../fixtures/world.js'
-import { long } from '../../fixtures/long.js'
+import { long, seeded } from '../../fixtures/long.js'
 
 async function filled(count: number, peers = 3): Promise<Simulation> {
   const sim = new Simulation({ peers })
@@ -78,6 +78,17 @@ t.test('the sides of a partition merge at once, and exchange only what differs',
   const bytes = await trafficOf(sim, () => sim.run(sim.heal() ?? 2_500))
   for (const peer of sim.peers) t.strictSame([peer.map('m').get('left'), peer.map('m').has('key 7')], [1, false])
   t.ok(bytes < 50_000, `${bytes} bytes, where the map has 500,000`)
+})
+
+seeded('the first entry of an idle cluster is repaired within 15 s', 12, async (t, seed) => {
+  const sim = new Simulation({ peers: 10, seed, options: { udp: false } })
+  await sim.run(25_000 + seed * 337)
+  sim.partition([seed % 10])
+  sim.peers[seed % 10]!.map('m').set('k', 1)
+  await sim.run(1_700)
+  sim.heal()
+  await sim.run(15_000)
+  t.ok(sim.peers.every((peer) => peer.map('m').has('k')))
 })
 
 t.test('a peer that stops hands over entries of others that only it holds', async (t) => {
