@@ -3,15 +3,17 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { stub } from 'sinon'
 import t, { type Test } from 'tap'
+import { Keyring } from '../../lib/net/auth/keyring.js'
 import type { SocketLimits } from '../../lib/net/limits.js'
 import { SocketTransport } from '../../lib/net/sockets.js'
+import type { OpenOptions } from '../../lib/net/transport.js'
 import { message, RecordingTransport } from './fixtures/recording-transport.js'
 
 /** Far beyond any stall, for probes that must end by a close. */
 const patient = { dialMs: 600_000 }
 
-async function openTransport(t: Test, limits: Partial<SocketLimits>) {
-  const opened = await new RecordingTransport(new SocketTransport(limits)).open()
+async function openTransport(t: Test, limits: Partial<SocketLimits>, options: Partial<OpenOptions> = {}) {
+  const opened = await new RecordingTransport(new SocketTransport(limits)).open(options)
   t.teardown(() => opened.transport.close(0))
   return opened
 }
@@ -30,6 +32,26 @@ t.test('a process is gone if a proxy closes or resets two probes', async (t) => 
   const closing = await proxy(t, (socket) => socket.end('no server is available'))
   t.strictSame([await transport.mayRun(closing.name), closing.count], [false, 2])
   t.notOk(await transport.mayRun((await proxy(t, (socket) => socket.resetAndDestroy())).name))
+})
+
+t.test('a process is gone behind a proxy that looks for it only after the first bytes', async (t) => {
+  const { transport } = await openTransport(t, patient)
+  t.notOk(await transport.mayRun((await proxy(t, (socket) => socket.once('data', () => socket.end()))).name))
+})
+
+t.test('an encrypted peer sends no byte, for which a proxy of TLS would close its probe', async (t) => {
+  const { transport } = await openTransport(
+    t,
+    { dialMs: 200 },
+    { security: new Keyring(['a key for this test'], 'test') },
+  )
+  t.ok(await transport.mayRun((await proxy(t, (socket) => socket.once('data', () => socket.end()))).name))
+})
+
+t.test('a peer neither closes nor reports the first bytes of a probe', async (t) => {
+  const [prober, other] = [await openTransport(t, { dialMs: 200 }), await openTransport(t, { helloMs: 600_000 })]
+  t.ok(await prober.transport.mayRun(other.name))
+  t.strictSame(other.events, [])
 })
 
 t.test('a process may run if the second probe stays open', async (t) => {
