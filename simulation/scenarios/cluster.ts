@@ -118,7 +118,7 @@ export class Cluster {
   start(peer: BarePeer): void {
     this.#live[peer.index] = 0
     const { Gossip, defaultConfig: defaults } = this.#releaseOf(peer.index, peer.epoch)
-    peer.start({ Gossip, config: { ...defaults, ...this.#overrides } }, this.#awaitsBootstrap ? [] : undefined)
+    peer.start({ Gossip, config: { ...defaults, ...this.#overrides } }, this.#awaitsBootstrap)
   }
 
   /**
