@@ -2,8 +2,10 @@ import t from 'tap'
 import { defaultConfig } from '../../../lib/gossip/config.js'
 import { Reader } from '../../../lib/gossip/wire/bytes.js'
 import { clusterTag, Message, readHeader } from '../../../lib/gossip/wire/message.js'
+import { Simulation } from '../../../simulation/index.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { ringOf } from '../fixtures/failures.js'
+import { isWhole } from '../fixtures/refusals.js'
 import { long } from '../../fixtures/long.js'
 
 function kindOf(bytes: Uint8Array): number | undefined {
@@ -226,4 +228,24 @@ t.test('a refutation ends a suspicion at a peer that learned its heartbeat earli
   t.equal(other.gossip.peer(suspect.name)?.state, 'suspect')
   receive(...from(suspect)[0]!)
   t.equal(other.gossip.peer(suspect.name)?.state, 'alive')
+})
+
+/** Splits a cluster in halves for ten seconds, in which each peer writes. Returns what the healing costs each peer. */
+async function healingBytes(peers: number): Promise<number> {
+  const sim = new Simulation({ peers })
+  await sim.run(4_000)
+  sim.partition([...sim.peers.keys()].filter((index) => index % 2 === 0))
+  await sim.run(10_000)
+  for (const peer of sim.peers) peer.set('load', 1)
+  await sim.run(500)
+  const before = sim.stats().bytes
+  sim.heal()
+  await sim.run(5_000)
+  if (!isWhole(sim) || sim.differences().length + sim.violations.length > 0) throw new Error('it has not healed')
+  return (sim.stats().bytes - before) / peers
+}
+
+long('the healing of a partition costs each peer no more than in proportion to the peers', async (t) => {
+  const [small, large] = [await healingBytes(16), await healingBytes(48)]
+  t.ok(large < 4 * small && large < 100_000, `${Math.round(small)} and ${Math.round(large)} bytes`)
 })
