@@ -4,6 +4,7 @@
  * @packageDocumentation
  */
 export { Simulation, type PeerTraffic, type SimulationOptions, type SimulationStats } from './simulation.js'
+export type { Bandwidth } from './world/bandwidth.js'
 export type { ConditionChanges, Conditions } from './world/conditions.js'
 export type { Network } from './world/network.js'
 export type { Violation } from './checks/checker.js'

@@ -2,6 +2,7 @@ import { thresholds } from '../../lib/common/pure/thresholds.js'
 import type { LinkDown } from '../../lib/net/transport.js'
 import type { Machine, Socket } from './machine.js'
 import type { Network } from './network.js'
+import { Pacer, segmentBytes } from './pacer.js'
 import type { ScheduledEvent } from './queue.js'
 
 /** The transport at one end of a link. Each socket is one. */
@@ -39,9 +40,6 @@ const kernelBufferBytes = (): number => 4 * thresholds.queuedBytesHigh
 const highWaterBytes = (): number => thresholds.queuedBytesHigh / 2
 const lowWaterBytes = (): number => thresholds.queuedBytesHigh / 8
 
-/** Largest TCP segment. */
-const segmentBytes = 1_400
-
 /**
  * One end of a simulated TCP connection. Frames arrive in order or not at all. Lost segments are retransmitted, so loss
  * shows as delay. If nothing gets through, frames wait, and after a timeout the connection breaks.
@@ -52,6 +50,8 @@ export class Link {
   readonly #network: Network
   #state: 'dialling' | 'up' | 'down' = 'dialling'
   #other: Link | undefined
+  /** Exists once a frame has met a limit of bandwidth. All later frames pass through it, and so keep their order. */
+  #pacer: Pacer | undefined
   /** Frames that are not sent yet. */
   #waiting: Uint8Array[] = []
   /** Bytes that the other end has not received yet. */
@@ -76,6 +76,12 @@ export class Link {
     return this.#state === 'down'
   }
 
+  /** Whether a frame of the other end is passing a limit of bandwidth. */
+  get isReceiving(): boolean {
+    const other = this.#other
+    return other !== undefined && other.#pacer?.isSending === true
+  }
+
   /** Bytes that wait in the process, beyond the kernel buffers. */
   get backlogBytes(): number {
     return Math.max(0, this.#bytes - (this.#state === 'up' ? kernelBufferBytes() : 0))
@@ -86,10 +92,9 @@ export class Link {
     if (this.#bytes > 0 && this.#bytes + frame.length > linkBytesMax) return false
     this.#bytes += frame.length
     this.#wasHigh ||= this.backlogBytes >= highWaterBytes()
-    // a frame that the handler of `opened` sends must not overtake those that waited for the dial
-    const isNext = this.#state === 'up' && this.#stalledAtUs === undefined && this.#waiting.length === 0
-    if (isNext && this.#passes()) this.#transmit(frame)
-    else this.#wait(frame)
+    this.#pacer ??= this.#neededPacer()
+    if (this.#pacer === undefined) this.#forward(frame)
+    else this.#pacer.add(frame)
     return true
   }
 
@@ -105,14 +110,10 @@ export class Link {
     if (this.#state === 'down') return
     this.#state = 'down'
     const other = this.#other
+    if (other === undefined || silent || this.#waiting.length > 0) this.#pacer?.clear()
     if (other === undefined || silent) return
-    const travelUs = this.#network.travelUs(this.owner.machine, other.owner.machine, 0)
-    this.#network.time.at(
-      Math.max(this.#arrivesUs, this.#network.time.nowUs + Math.ceil(travelUs)),
-      this.#inputOf(other.owner, () => {
-        if (this.#passes()) other.#fail('closed')
-      }),
-    )
+    if (this.#pacer === undefined) this.#sendEnd(other)
+    else this.#pacer.finish(() => this.#sendEnd(other))
   }
 
   /** Continues a stalled stream at its next retransmission. The longer the stall, the later that is (TCP backoff). */
@@ -129,6 +130,33 @@ export class Link {
         if (this.#stalledAtUs === stalledAtUs && this.#passes()) this.#flush()
       },
     })
+  }
+
+  #neededPacer(): Pacer | undefined {
+    const from = this.owner.machine
+    const to = this.#other?.owner.machine ?? this.#network.machine(this.peer)
+    if (to === undefined || (from.sending === undefined && to.receiving === undefined)) return undefined
+    return new Pacer(this.#network, from, to, {
+      isBlocked: () => this.#waiting.length > 0,
+      forward: (frame) => this.#forward(frame),
+    })
+  }
+
+  #forward(frame: Uint8Array): void {
+    // a frame that the handler of `opened` sends must not overtake those that waited for the dial
+    const isNext = this.#state !== 'dialling' && this.#stalledAtUs === undefined && this.#waiting.length === 0
+    if (isNext && this.#passes()) this.#transmit(frame)
+    else this.#wait(frame)
+  }
+
+  #sendEnd(other: Link): void {
+    const travelUs = this.#network.travelUs(this.owner.machine, other.owner.machine, 0)
+    this.#network.time.at(
+      Math.max(this.#arrivesUs, this.#network.time.nowUs + Math.ceil(travelUs)),
+      this.#inputOf(other.owner, () => {
+        if (this.#passes()) other.#fail('closed')
+      }),
+    )
   }
 
   #attempt(retryMs: number): void {
@@ -185,7 +213,7 @@ export class Link {
     if (this.#state === 'down') return
     const wasDialling = this.#state === 'dialling'
     this.#state = 'down'
-    this.owner.failed(this, how, wasDialling, this.#waiting.length)
+    this.owner.failed(this, how, wasDialling, this.#waiting.length + (this.#pacer?.clear() ?? 0))
     this.#waiting = []
   }
 
@@ -194,6 +222,7 @@ export class Link {
     this.#waiting = []
     this.#stalledAtUs = undefined
     for (const frame of frames) this.#transmit(frame)
+    this.#pacer?.resume()
   }
 
   #wait(frame: Uint8Array): void {

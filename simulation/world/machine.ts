@@ -1,3 +1,4 @@
+import type { Bottleneck } from './bandwidth.js'
 import { VirtualClock } from './clock.js'
 import type { ScheduledEvent } from './queue.js'
 import type { VirtualTime } from './time.js'
@@ -58,7 +59,10 @@ export class Machine {
   socket: Socket | undefined
   /** Whether the host itself is down, so that it does not even refuse connections. */
   isSilent = false
-  /** Bandwidth for outgoing messages. */
+  /** Its bandwidth for sending and for receiving; undefined: no limit. */
+  sending: Bottleneck | undefined
+  receiving: Bottleneck | undefined
+  /** The harsher limit of the scenario `overload`: one queue for all that it sends, so frames crowd out datagrams. */
   uplinkBytesPerSecond = Infinity
   /** Time at which the uplink has sent all messages so far. */
   uplinkFreeAtUs = 0

@@ -1,6 +1,7 @@
 import {
   noTraffic,
   type LinkDown,
+  type LinkProgress,
   type OpenOptions,
   type Traffic,
   type Transport,
@@ -114,11 +115,12 @@ export class VirtualTransport implements Transport, LinkOwner {
     return false
   }
 
-  /** @internal Frames arrive whole here. */
-  progressOf(name: string): 'failing' | 'none' {
+  /** @internal Frames arrive in parts only under a limit of bandwidth. */
+  progressOf(name: string): LinkProgress {
     const network = this.#network
     const [from, to] = [this.machine, network.machine(name)]
-    return to && network.passes(from, to, 'stream') && network.passes(to, from, 'stream') ? 'none' : 'failing'
+    if (!(to && network.passes(from, to, 'stream') && network.passes(to, from, 'stream'))) return 'failing'
+    return this.#find(name)?.isReceiving ? 'receiving' : 'none'
   }
 
   keep(names: readonly string[]): void {

@@ -1,0 +1,87 @@
+import type { Machine } from './machine.js'
+import type { Network } from './network.js'
+import type { ScheduledEvent } from './queue.js'
+
+/** Largest TCP segment. */
+export const segmentBytes = 1_400
+
+/** Headers of IPv4 and TCP. */
+const segmentHeaderBytes = 40
+
+/** The connection that a {@link Pacer} feeds. */
+interface Stream {
+  /** Whether earlier frames still wait for a dial or a retransmission. */
+  isBlocked(): boolean
+  /** Takes a frame whose last segment has passed. */
+  forward(frame: Uint8Array): void
+}
+
+/**
+ * Holds the frames of one direction of a connection until the bandwidth has carried them. Only one segment is queued at
+ * a time, so connections share a bandwidth equally, and a new limit applies to the frames that wait.
+ */
+export class Pacer implements ScheduledEvent {
+  readonly #network: Network
+  readonly #from: Machine
+  readonly #to: Machine
+  readonly #stream: Stream
+  readonly #frames: Uint8Array[] = []
+  /** Bytes of the first frame that were queued. */
+  #sentBytes = 0
+  #isSending = false
+  #onEmpty: (() => void) | undefined
+
+  constructor(network: Network, from: Machine, to: Machine, stream: Stream) {
+    this.#network = network
+    this.#from = from
+    this.#to = to
+    this.#stream = stream
+  }
+
+  /** Whether a segment is queued. */
+  get isSending(): boolean {
+    return this.#isSending
+  }
+
+  add(frame: Uint8Array): void {
+    this.#frames.push(frame)
+    this.resume()
+  }
+
+  /** Calls `then` once all frames are forwarded. */
+  finish(then: () => void): void {
+    if (this.#frames.length === 0) then()
+    else this.#onEmpty = then
+  }
+
+  /** Drops all frames, and returns their number. */
+  clear(): number {
+    this.#sentBytes = 0
+    return this.#frames.splice(0).length
+  }
+
+  /** The queued segment has passed. */
+  run(): void {
+    this.#isSending = false
+    this.resume()
+  }
+
+  /** Forwards the frames that have passed, and queues the next segment. */
+  resume(): void {
+    while (!this.#isSending && !this.#stream.isBlocked()) {
+      const [frame] = this.#frames
+      if (frame === undefined) return this.#onEmpty?.()
+      const bytes = Math.min(segmentBytes, frame.length - this.#sentBytes)
+      const us = bytes === 0 ? 0 : this.#network.queueUs(this.#from, this.#to, 'stream', bytes + segmentHeaderBytes)
+      if (us > 0) {
+        this.#sentBytes += bytes
+        this.#isSending = true
+        this.#network.time.after(us, this)
+      } else {
+        this.#sentBytes = 0
+        this.#frames.shift()
+        this.#stream.forward(frame)
+      }
+    }
+  }
+}

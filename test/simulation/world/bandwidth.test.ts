@@ -1,0 +1,170 @@
+import t from 'tap'
+import { warningsOf } from '../../fixtures/warnings.js'
+import { hosts, type TestHost } from '../fixtures/wire.js'
+
+/** Three connected hosts without latency. A segment of 1,400 bytes takes 10 ms at {@link rate}. */
+function connected() {
+  const { world, hosts: three } = hosts(3, { latencyMs: [0, 0] })
+  const [a, b, c] = three as [TestHost, TestHost, TestHost]
+  a.transport.keep([b.machine.name, c.machine.name])
+  b.transport.keep([c.machine.name])
+  world.run(0)
+  for (const { events, eventsAtMs } of three) events.length = eventsAtMs.length = 0
+  return { world, network: world.network, a, b, c }
+}
+
+const rate = 144_000
+
+function sendSegments(from: TestHost, to: TestHost, segments: number): void {
+  from.transport.sendFrame(to.machine.name, [new Uint8Array(segments * 1_400)])
+}
+
+/** With its headers, the datagram takes 5 ms at {@link rate}. */
+function sendDatagram(from: TestHost, to: TestHost): void {
+  from.transport.sendDatagram(to.machine.name, [new Uint8Array(692)])
+}
+
+const times = ({ eventsAtMs }: TestHost): number[] => eventsAtMs.map(Math.round)
+const sizes = ({ events }: TestHost): string[] => events.map((event) => event.replace(/ \S+/, ''))
+
+t.test('a limit for sending is shared equally by the connections, and spares what the machine receives', async (t) => {
+  const { world, network, a, b, c } = connected()
+  network.throttle(0, { sendBytesPerSecond: rate })
+  sendSegments(a, b, 100)
+  sendSegments(a, c, 10)
+  sendSegments(b, a, 100)
+  world.run(2_000)
+  t.strictSame([a, b, c].map(times), [[0], [1_100], [200]])
+})
+
+t.test('a limit for receiving is shared by all senders, and spares what the machine sends', async (t) => {
+  const { world, network, a, b, c } = connected()
+  network.throttle(2, { receiveBytesPerSecond: rate })
+  sendSegments(a, c, 100)
+  sendSegments(b, c, 10)
+  sendSegments(c, a, 100)
+  world.run(2_000)
+  t.strictSame([a, c].map(times), [[0], [200, 1_100]])
+})
+
+t.test('the narrower of two machines sets the pace', async (t) => {
+  const { world, network, a, b } = connected()
+  network.throttle(0, { sendBytesPerSecond: rate })
+  network.throttle(1, { receiveBytesPerSecond: rate / 2 })
+  sendSegments(a, b, 10)
+  world.run(1_000)
+  t.strictSame(times(b), [200])
+})
+
+for (const [index, name] of (['sendBytesPerSecond', 'receiveBytesPerSecond'] as const).entries()) {
+  t.test(`datagrams overtake a transfer and delay it, and are lost beyond a queue of 50 ms: ${name}`, async (t) => {
+    const { world, network, a, b } = connected()
+    network.throttle(index, { [name]: rate })
+    sendSegments(a, b, 100)
+    world.run(500)
+    sendDatagram(a, b)
+    world.run(1)
+    for (let i = 0; i < 20; i++) sendDatagram(a, b)
+    world.run(2_000)
+    t.strictSame(times(b), [505, 510, 515, 520, 525, 530, 535, 540, 545, 550, 555, 1_055])
+  })
+}
+
+t.test('heal releases the frames that wait, in their order', async (t) => {
+  const { world, network, a, b } = connected()
+  network.throttle(0, { sendBytesPerSecond: rate })
+  network.throttle(1, { receiveBytesPerSecond: rate })
+  sendSegments(a, b, 100)
+  world.run(95)
+  network.heal()
+  sendSegments(a, b, 1)
+  world.run(100)
+  t.strictSame(sizes(b), ['frame 140000 bytes', 'frame 1400 bytes'])
+  t.strictSame(times(b), [100, 100])
+})
+
+t.test('a limit stays if it is left out, and Infinity lifts it', async (t) => {
+  const { world, network, a, b } = connected()
+  network.throttle(0, { sendBytesPerSecond: rate, receiveBytesPerSecond: rate })
+  network.throttle(0, { receiveBytesPerSecond: Infinity })
+  sendSegments(a, b, 10)
+  sendSegments(b, a, 10)
+  world.run(1_000)
+  t.strictSame([a, b].map(times), [[0], [100]])
+})
+
+t.test('frames keep their order and their pace across a cut', async (t) => {
+  const { world, network, a, b } = connected()
+  network.throttle(0, { sendBytesPerSecond: rate })
+  for (const segments of [10, 20]) sendSegments(a, b, segments)
+  network.cut(0, 1)
+  world.run(1_000)
+  sendSegments(a, b, 30)
+  network.mend(0, 1)
+  world.run(5_000)
+  t.strictSame(sizes(b), ['frame 14000 bytes', 'frame 28000 bytes', 'frame 42000 bytes'])
+  t.equal((times(b)[2] ?? 0) - (times(b)[0] ?? 0), 500)
+})
+
+t.test('a closed connection delivers its frames before its end, and a silent crash loses them', async (t) => {
+  const { world, network, a, b, c } = connected()
+  network.throttle(0, { sendBytesPerSecond: rate })
+  sendSegments(a, b, 10)
+  a.transport.drop(b.machine.name)
+  world.run(1_000)
+  t.strictSame(sizes(b), ['frame 14000 bytes', 'down closed'])
+  sendSegments(a, c, 10)
+  a.machine.crash(true)
+  world.run(1_000)
+  t.strictSame(c.events, [])
+})
+
+t.test('a broken connection frees the bandwidth, and its frames count as dropped', async (t) => {
+  const { world, network, a, b, c } = connected()
+  network.throttle(0, { sendBytesPerSecond: rate })
+  sendSegments(a, b, 100)
+  b.machine.crash(false)
+  world.run(100)
+  sendSegments(a, c, 10)
+  world.run(2_000)
+  t.equal(times(c).at(-1), 200)
+  t.equal(a.transport.traffic.dropped, 1)
+})
+
+t.test('the receiver of a slow frame reports progress, so its peer sees no standstill', async (t) => {
+  const { world, network, a, b } = connected()
+  const progress = () => [a.transport.progressOf(b.machine.name), b.transport.progressOf(a.machine.name)]
+  network.throttle(0, { sendBytesPerSecond: rate })
+  sendSegments(a, b, 100)
+  world.run(500)
+  t.strictSame(progress(), ['none', 'receiving'])
+  world.run(1_000)
+  t.strictSame(progress(), ['none', 'none'])
+})
+
+t.test('an unknown option causes a warning', async (t) => {
+  const { network } = connected()
+  t.strictSame(await warningsOf(() => network.throttle(0, { send: 1 } as object)), [
+    'network.throttle() ignores the unknown option send: the nearest known is sendBytesPerSecond',
+  ])
+})
+
+t.test('invalid limits and peers are refused, and change nothing', async (t) => {
+  const { world, network, a, b } = connected()
+  for (const [value, shown] of [
+    [0, '0'],
+    [NaN, 'NaN'],
+    [null, 'null'],
+    ['1000', '"1000"'],
+  ] as const) {
+    t.throws(
+      () => network.throttle(0, { sendBytesPerSecond: rate, receiveBytesPerSecond: value as number }),
+      new RangeError(`receiveBytesPerSecond must be a number from 1, or Infinity, got ${shown}`),
+    )
+  }
+  t.throws(() => network.throttle(0, { sendBytesPerSecond: -1 }), { message: /^sendBytesPerSecond must be/ })
+  t.throws(() => network.throttle(3, {}), { message: 'index must be an integer from 0 to 2, got 3' })
+  sendSegments(a, b, 10)
+  world.run(1_000)
+  t.strictSame(times(b), [0])
+})
