@@ -9,7 +9,7 @@ export const segmentBytes = 1_400
 const segmentHeaderBytes = 40
 
 /** The connection that a {@link Pacer} feeds. */
-interface Stream {
+interface PacedLink {
   /** Whether earlier frames still wait for a dial or a retransmission. */
   isBlocked(): boolean
   /** Takes a frame whose last segment has passed. */
@@ -24,18 +24,18 @@ export class Pacer implements ScheduledEvent {
   readonly #network: Network
   readonly #from: Machine
   readonly #to: Machine
-  readonly #stream: Stream
+  readonly #link: PacedLink
   readonly #frames: Uint8Array[] = []
   /** Bytes of the first frame that were queued. */
   #sentBytes = 0
   #isSending = false
   #onEmpty: (() => void) | undefined
 
-  constructor(network: Network, from: Machine, to: Machine, stream: Stream) {
+  constructor(network: Network, from: Machine, to: Machine, link: PacedLink) {
     this.#network = network
     this.#from = from
     this.#to = to
-    this.#stream = stream
+    this.#link = link
   }
 
   /** Whether a segment is queued. */
@@ -68,7 +68,7 @@ export class Pacer implements ScheduledEvent {
 
   /** Forwards the frames that have passed, and queues the next segment. */
   resume(): void {
-    while (!this.#isSending && !this.#stream.isBlocked()) {
+    while (!this.#isSending && !this.#link.isBlocked()) {
       const [frame] = this.#frames
       if (frame === undefined) return this.#onEmpty?.()
       const bytes = Math.min(segmentBytes, frame.length - this.#sentBytes)
@@ -80,7 +80,7 @@ export class Pacer implements ScheduledEvent {
       } else {
         this.#sentBytes = 0
         this.#frames.shift()
-        this.#stream.forward(frame)
+        this.#link.forward(frame)
       }
     }
   }
