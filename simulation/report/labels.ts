@@ -65,6 +65,8 @@ const labels = {
   newsBytesPerPeerPerSecond: ['broadcast traffic', 'bytes/s per peer'],
   repairBytesPerPeerPerSecond: ['anti-entropy traffic', 'bytes/s per peer'],
   cutOff: ['peers that consider another dead'],
+  // gray
+  faultSeconds: ['duration of each fault', 's'],
   // dispatch
   calls: ['calls'],
   begun: ['handlers started'],

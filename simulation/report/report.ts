@@ -1,6 +1,7 @@
 import { writeFileSync } from 'node:fs'
 import type { Scale } from './axis.js'
 import { plot, svg } from './chart.js'
+import { faultTable } from './fault-table.js'
 import { labelled } from './labels.js'
 import type { Output, Request } from '../request.js'
 import type { Outcome, Progress, Scenario, Settings } from '../scenarios/scenario.js'
@@ -59,6 +60,7 @@ function single(scenario: Scenario, { settings, outcome, wallMs }: Run): Readonl
     scenario: scenario.name,
     seed: settings.seed,
     ...outcome.figures,
+    faults: outcome.faults,
     virtualMs: Math.round(outcome.virtualMs),
     wallMs,
     converged: outcome.isConverged,
@@ -87,6 +89,7 @@ function combined(scenario: Scenario, runs: readonly Run[]): Readonly<Record<str
     runs: runs.map(({ settings, outcome }) => ({
       seed: settings.seed,
       ...outcome.figures,
+      faults: outcome.faults,
       virtualMs: Math.round(outcome.virtualMs),
       converged: outcome.isConverged,
       violations: outcome.violations.length,
@@ -109,6 +112,7 @@ function details(scenario: Scenario, { settings, outcome, wallMs }: Run): string
   })
   const width = Math.max(...rows.map(([label]) => label.length))
   const lines = [...rows.map(([label, value]) => `${label.padEnd(width)}  ${value}`), ...violated(outcome)]
+  if (outcome.faults !== undefined) lines.push('', ...faultTable(outcome.faults))
   const chart = plot(outcome.curve, scaleOf(scenario))
   if (chart !== '') lines.push('', scenario.chartTitle, chart)
   return lines.join('\n')
@@ -121,7 +125,10 @@ function scaleOf({ chartScale = 'linear' }: Scenario): Scale {
 function summary({ settings: { seed }, outcome }: Run): string {
   const figures = labelled(outcome.figures).map((row) => row.join(' '))
   const end = outcome.isConverged ? '' : ', did not converge'
-  return [`seed ${seed}: ${figures.join(', ')}${end}, trace ${outcome.trace}`, ...violated(outcome)].join('\n')
+  const table = outcome.faults === undefined ? [] : [...faultTable(outcome.faults), '']
+  return [`seed ${seed}: ${figures.join(', ')}${end}, trace ${outcome.trace}`, ...table, ...violated(outcome)].join(
+    '\n',
+  )
 }
 
 function violated({ violations }: Outcome): string[] {

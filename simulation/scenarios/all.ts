@@ -3,6 +3,7 @@ import { churn } from './churn.js'
 import { converge } from './converge.js'
 import { crash } from './crash.js'
 import { dispatch } from './dispatch.js'
+import { gray } from './gray.js'
 import { idle } from './idle.js'
 import { join } from './join.js'
 import { overload } from './overload.js'
@@ -18,6 +19,7 @@ export const scenarios: readonly Scenario[] = [
   churn,
   partition,
   overload,
+  gray,
   chaos,
   signed,
   maps,

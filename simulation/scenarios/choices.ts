@@ -55,6 +55,12 @@ export const choices = {
     options: ['updates', 'seconds'],
     allWrite: true,
   },
+  gray: {
+    name: 'gray',
+    about: 'calls while one peer is deaf, mute, lossy, cut from another, or behind a small MTU',
+    options: ['seconds', 'count'],
+    allWrite: true,
+  },
   chaos: {
     name: 'chaos',
     about: 'random faults of all kinds: no invariant may be violated, and the cluster must converge',

@@ -1,5 +1,6 @@
 import type { Violation } from '../checks/checker.js'
 import type { Scale } from '../report/axis.js'
+import type { FaultFigures } from '../report/fault-table.js'
 import type { Figures } from '../report/labels.js'
 import type { Choice } from './choices.js'
 import type { CueListener } from './cues.js'
@@ -32,6 +33,8 @@ export const timesOptions: readonly string[] = ['updates', 'crashes', 'joins']
 export interface Outcome {
   /** The scenario's own figures, in the order of the output. */
   readonly figures: Figures
+  /** gray: the figures of each fault. */
+  readonly faults?: readonly FaultFigures[]
   readonly violations: readonly Violation[]
   /** Whether the cluster reached the state that the scenario demands at the end. */
   readonly isConverged: boolean

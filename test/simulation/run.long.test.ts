@@ -61,6 +61,7 @@ t.test('every scenario succeeds and reports its figures', async (t) => {
     churn: [{ peers: 10, times: 20 }, ['convergedMs']],
     partition: [{ peers: 9, seconds: 10 }, ['splitMs', 'convergedMs']],
     overload: [{ peers: 5, seconds: 2 }, ['slowed', 'refused', 'staleP50Share', 'staleMaxShare', 'spreadFairness']],
+    gray: [{ peers: 3, seconds: 1 }, ['faultSeconds', 'convergedMs']],
     chaos: [{ peers: 4, steps: 50 }, ['convergedMs']],
     signed: [{ peers: 4, steps: 50 }, ['convergedMs']],
     maps: [{ peers: 4, steps: 50 }, ['convergedMs']],
@@ -98,6 +99,17 @@ t.test('text output has one line for each of several seeds', async (t) => {
     stdout,
     /^seed 1: peers 3, .*calls ending with \w+ \d+, .* ms, trace [0-9a-f]{16}\nseed 2: .*\n2 of 2 runs succeeded$/,
   )
+})
+
+t.test('gray prints its faults as a table or as an array, also for each of several seeds', async (t) => {
+  const settings = { peers: 2, seconds: 1 }
+  const faults = [{ fault: 'deaf', droppedMs: null, keyed: { calls: 5 } }, { fault: 'mute' }]
+  t.has(result(await simulate('gray', settings)), { faults })
+  t.has(result(await simulate('gray', settings, { count: 2 })), { runs: [{ faults }, { faults }] })
+  for (const count of [1, 2]) {
+    const { stdout } = await simulate('gray', settings, { count, json: false })
+    t.equal(stdout.match(/^fault +dropped .*\ndeaf +no /gm)?.length, count)
+  }
 })
 
 t.test('text output has figures and a chart, and an SVG file is optional', async (t) => {

@@ -39,7 +39,18 @@ t.test('--watch without a terminal prints frames, and then the report of the pla
 t.test('without a scenario it names them all', async (t) => {
   const { code, stdout } = await simulate(t)
   t.equal(code, 0)
-  for (const name of ['converge', 'idle', 'crash', 'join', 'churn', 'partition', 'overload', 'chaos', 'signed']) {
+  for (const name of [
+    'converge',
+    'idle',
+    'crash',
+    'join',
+    'churn',
+    'partition',
+    'overload',
+    'gray',
+    'chaos',
+    'signed',
+  ]) {
     t.match(stdout, new RegExp(`^ {2}${name} `, 'm'))
   }
 })
@@ -50,6 +61,7 @@ for (const [args, said] of [
   [['idle', '--latency', '3,1'], 'the least and the most'],
   [['idle', '--updates', '3'], `idle has no option '--updates'`],
   [['idle', '--watch'], `idle has no option '--watch'; it is for converge, crash, join, partition`],
+  [['gray', '--watch'], `gray has no option '--watch'`],
   [['--watch'], '--watch needs a scenario: converge, crash, join, partition'],
   [['converge', '--watch', '--json'], 'choose one'],
   [['idle', 'crash'], 'too many arguments'],

@@ -1,0 +1,146 @@
+import type { Telepathine } from '../../lib/telepathine.js'
+import { Dispatcher, type CallOptions } from '../../lib/work/index.js'
+import type { CallCounts, FaultFigures } from '../report/fault-table.js'
+import { Simulation, type SimulationOptions } from '../simulation.js'
+import type { ConditionChanges } from '../world/conditions.js'
+import { Drops } from './drops.js'
+import { rounded } from './figures.js'
+import type { Progress } from './scenario.js'
+
+/** A fault of the links between the sick peer and the healthy ones. */
+export interface GrayFault {
+  readonly name: string
+  /** Conditions of what the sick peer receives, and of what it sends. */
+  readonly inbound?: ConditionChanges
+  readonly outbound?: ConditionChanges
+  /** Whether it hits only the link to the first healthy peer, which calls and writes. */
+  readonly hitsOneLink?: boolean
+}
+
+/** In each step, every caller makes one call without a key, and one with a new key. */
+const stepMs = 200
+const callersMax = 4
+const timeoutMs = 5_000
+
+/** Duration of the calls before the fault. They open the connections that a working cluster has. */
+const warmUpMs = 3_000
+
+/** Time limit for convergence, at the start and after the fault. */
+const convergeMaxMs = 60_000
+
+/** Sizes of the written values. The range includes those that fit into a datagram, but not into a small MTU. */
+const valueBytes = { least: 1_000, step: 20, count: 21 }
+
+/** A cluster with one sick peer, for one fault. All peers serve calls. Some healthy ones call, and the first writes. */
+export class GrayRun {
+  readonly sim: Simulation
+  /** Share of the healthy peers that consider the sick one alive: `[ms, share]`. */
+  readonly curve: [number, number][] = []
+  readonly #sick: Telepathine
+  readonly #healthy: readonly Telepathine[]
+  readonly #callers: readonly Dispatcher[]
+  readonly #progress: Progress
+  readonly #beganMs: number
+  #calls = { plain: noCalls(), keyed: noCalls() }
+  #pending = 0
+  #keys = 0
+  #writes = 0
+  /** Time of the write that the sick peer still lacks. */
+  #writtenAtMs: number | undefined
+  #writeMaxMs = 0
+
+  constructor(options: SimulationOptions, sick: number, progress: Progress) {
+    this.sim = new Simulation(options)
+    this.#sick = this.sim.peers[sick] as Telepathine
+    this.#healthy = this.sim.peers.toSpliced(sick, 1)
+    const dispatchers = this.sim.peers.map((peer) => new Dispatcher(peer))
+    for (const work of dispatchers) work.serve('ping', () => true)
+    this.#callers = dispatchers.toSpliced(sick, 1).slice(0, callersMax)
+    this.#progress = progress
+    this.#beganMs = this.sim.now()
+  }
+
+  get elapsedMs(): number {
+    return rounded(this.sim.now() - this.#beganMs)
+  }
+
+  /** Forms the cluster, runs it with the fault for `seconds`, and heals it. */
+  async measure(fault: GrayFault, seconds: number): Promise<FaultFigures> {
+    await this.#converge('forming the cluster')
+    for (let ms = 0; ms < warmUpMs; ms += stepMs) {
+      this.#call()
+      await this.#step('warming up')
+    }
+    this.#calls = { plain: noCalls(), keyed: noCalls() }
+    const drops = new Drops(this.sim, this.#sick)
+    this.#sick.on('set', (_, key) => key === 'value' && this.#endWrite())
+    this.#inject(fault)
+    for (let ms = 0; ms < seconds * 1_000; ms += stepMs) {
+      this.#call()
+      if (this.#writtenAtMs === undefined) this.#write()
+      await this.#step(`${Math.floor(ms / 1_000)} of ${seconds} s`)
+    }
+    this.#endWrite()
+    const during = { ...drops.ofSickPeer(), writeMaxMs: rounded(this.#writeMaxMs) }
+    // an earlier healing would rescue the last calls
+    for (let ms = 0; ms <= timeoutMs && this.#pending > 0; ms += stepMs) await this.#step('awaiting the last calls')
+    this.sim.heal()
+    const convergedMs = await this.#converge('healing')
+    return { fault: fault.name, ...during, ...drops.ofHealthyPeers(), ...this.#calls, convergedMs }
+  }
+
+  #inject({ inbound = {}, outbound = {}, hitsOneLink }: GrayFault): void {
+    const { network, peers } = this.sim
+    const sick = peers.indexOf(this.#sick)
+    for (const peer of hitsOneLink ? this.#healthy.slice(0, 1) : this.#healthy) {
+      network.link(peers.indexOf(peer), sick, inbound)
+      network.link(sick, peers.indexOf(peer), outbound)
+    }
+  }
+
+  /** Returns the milliseconds until all peers agree, or null after the time limit. */
+  async #converge(doing: string): Promise<number | null> {
+    for (let ms = stepMs; ms <= convergeMaxMs; ms += stepMs) {
+      await this.#step(doing)
+      if (this.sim.differences().length === 0) return ms
+    }
+    return null
+  }
+
+  async #step(doing: string): Promise<void> {
+    await this.sim.run(stepMs)
+    const listing = this.#healthy.filter((peer) => peer.livePeers().includes(this.#sick.name))
+    this.curve.push([this.elapsedMs, listing.length / this.#healthy.length])
+    this.#progress(doing)
+  }
+
+  #call(): void {
+    for (const work of this.#callers) {
+      void this.#request(work, this.#calls.plain, { timeout: timeoutMs })
+      void this.#request(work, this.#calls.keyed, { timeout: timeoutMs, select: { key: `key ${this.#keys++}` } })
+    }
+  }
+
+  async #request(work: Dispatcher, counts: CallCounts, options: CallOptions): Promise<void> {
+    counts.calls++
+    this.#pending++
+    await work.request('ping', null, options).catch(() => counts.failed++)
+    this.#pending--
+  }
+
+  /** Only one write is under way. Several would form a batch that takes TCP, and hide a stuck datagram. */
+  #write(): void {
+    const { least, step, count } = valueBytes
+    this.#writtenAtMs = this.sim.now()
+    this.#healthy[0]?.set('value', 'x'.repeat(least + step * (this.#writes++ % count)))
+  }
+
+  #endWrite(): void {
+    this.#writeMaxMs = Math.max(this.#writeMaxMs, this.sim.now() - (this.#writtenAtMs ?? Infinity))
+    this.#writtenAtMs = undefined
+  }
+}
+
+function noCalls(): CallCounts {
+  return { calls: 0, failed: 0 }
+}

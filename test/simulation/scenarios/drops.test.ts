@@ -1,0 +1,36 @@
+import t from 'tap'
+import type { Telepathine } from '../../../lib/telepathine.js'
+import { Drops } from '../../../simulation/scenarios/drops.js'
+import { Simulation } from '../../../simulation/simulation.js'
+
+/** Four peers, of which the first is the sick one. */
+async function counted(): Promise<{ sim: Simulation; drops: Drops }> {
+  const sim = new Simulation({ peers: 4 })
+  await sim.run(2_000)
+  return { sim, drops: new Drops(sim, sim.peers[0] as Telepathine) }
+}
+
+async function isolate(sim: Simulation, index: number): Promise<void> {
+  sim.partition([index])
+  await sim.run(10_000)
+  sim.heal()
+  await sim.run(10_000)
+}
+
+t.test('counts each return of the sick peer as a flap, and keeps the time of its first drop', async (t) => {
+  const { sim, drops } = await counted()
+  await isolate(sim, 0)
+  await isolate(sim, 0)
+  const { droppedMs, ...counts } = drops.ofSickPeer()
+  t.ok(Number(droppedMs) > 1_000 && Number(droppedMs) < 10_000, `dropped after ${droppedMs} ms`)
+  t.strictSame(counts, { droppedBy: 3, flaps: 2 })
+  t.strictSame(drops.ofHealthyPeers(), { falseDeaths: 0, falseDeathsAtSick: 6 })
+})
+
+t.test('counts the deaths of a healthy peer apart for the sick observer', async (t) => {
+  const { sim, drops } = await counted()
+  sim.crash(1)
+  await sim.run(10_000)
+  t.strictSame(drops.ofSickPeer(), { droppedMs: null, droppedBy: 0, flaps: 0 })
+  t.strictSame(drops.ofHealthyPeers(), { falseDeaths: 2, falseDeathsAtSick: 1 })
+})
