@@ -2,7 +2,10 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { FlowControl } from '../../../lib/gossip/spread/flow.js'
+import type { Telepathine } from '../../../lib/index.js'
+import { Simulation } from '../../../simulation/index.js'
 import { holds } from '../../fixtures/holds.js'
+import { long } from '../../fixtures/long.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 
 const rateMin = 4 << 10
@@ -110,13 +113,13 @@ t.test('the rate stays within its bounds', async (t) => {
   t.equal(flow.rate, rateMax)
 })
 
-t.test("an untested rate is replaced by a partner's tested one", async (t) => {
+t.test("a peer whose rate never fell does not take over a slow partner's", async (t) => {
   const [fresh, tested] = [new FlowControl(), slowed(10 * mega)]
   const { rate } = tested
   tested.share(0, fresh.rate, 60_000)
   t.equal(tested.rate, rate, 'an untested rate is not shared')
   fresh.share(0, rate, 60_000)
-  t.equal(fresh.rate, rate)
+  t.equal(fresh.rate, rateFirst)
 })
 
 t.test('partners share the total rate by demand, and the total stays the same', async () => {
@@ -264,4 +267,18 @@ t.test('the wait for the own rate limit does not lower that limit', async (t) =>
   const congested = rateAfter(50, 13_000)
   t.ok(congested < 100_000, `${congested} bytes a second`)
   t.ok(rateAfter(2_000, 15_000) > 1_000_000)
+})
+
+long('a writer on a slow link leaves the rate of the other writers alone', async (t) => {
+  const sim = new Simulation({ peers: 4 })
+  const [slow, writer, reader] = sim.peers as [Telepathine, Telepathine, Telepathine]
+  await sim.run(3_000)
+  sim.network.throttle(0, { sendBytesPerSecond: 50_000 })
+  slow.every(100, () => slow.say('report', 'x'.repeat(4_000)))
+  await sim.run(20_000)
+  let heard = 0
+  reader.hear('burst', () => heard++)
+  for (let i = 0; i < 100; i++) writer.say('burst', 'x'.repeat(10_000))
+  await sim.run(200)
+  t.equal(heard, 100)
 })
