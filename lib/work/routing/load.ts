@@ -17,6 +17,8 @@ export class LoadEstimate {
   status: unknown
   /** Recent statistics of its services; undefined when it advertises none. */
   stats: ReadonlyMap<string, ServiceStats> | undefined
+  /** Calls of all its services at the time of `stats`, also of those that `stats` leaves out. */
+  #advertised = 0
   #stamp: number | undefined
   #statusStamp = 0
   #reported = 0
@@ -37,6 +39,18 @@ export class LoadEstimate {
     this.#statusStamp = stamp
     this.status = status
     this.report(stamp, inflight)
+  }
+
+  /** Takes from an advert how the worker's calls are spread over its services. */
+  takeAdvert(inflight: number, stats: ReadonlyMap<string, ServiceStats>): void {
+    this.#advertised = inflight
+    this.stats = stats
+  }
+
+  /** Calls of all services but one, by the latest advert. */
+  advertisedBeside(service: string): number {
+    const stats = this.stats?.get(service)
+    return stats === undefined ? this.#advertised : this.#advertised - stats.running - stats.waiting
   }
 
   /** Forgets the reports of a restarted worker, whose new stamps would otherwise count as outdated. */

@@ -1,10 +1,11 @@
 import t from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
-import { type Choosable, choose, compareStatus, matches } from '../../../lib/work/routing/selection.js'
+import { type Choosable, choose, compareStatus, leastBusy, matches } from '../../../lib/work/routing/selection.js'
 
 const place = (peer: string, more: Partial<Choosable> = {}): Choosable => ({
   peer,
   pressure: 0,
+  ownPressure: more.pressure ?? 0,
   outstanding: 0,
   status: undefined,
   ...more,
@@ -25,6 +26,22 @@ t.test('choose returns the only candidate, or undefined without one', async (t) 
   for (const policy of ['p2c', 'least-loaded', 'random', 'round-robin', { key: 'k' }] as const) {
     t.equal(choose(policy, [], random, no), undefined)
     t.equal(choose(policy, [place('a')], random, no)?.peer, 'a')
+  }
+})
+
+t.test('the work of other services counts only while the lighter worker has a free slot', async (t) => {
+  const random = seededRandom(1)
+  const streaming = place('streaming', { pressure: 5, ownPressure: 0.75 })
+  for (const [pressure, chosen] of [
+    [0.75, 'plain'],
+    [1, 'streaming'],
+  ] as const) {
+    const two = [place('plain', { pressure }), streaming]
+    t.strictSame(
+      counts(() => choose('p2c', two, random, no), 20),
+      { [chosen]: 20 },
+    )
+    t.strictSame([leastBusy(two)?.peer, leastBusy(two.toReversed())?.peer], [chosen, chosen], 'also after probes')
   }
 })
 

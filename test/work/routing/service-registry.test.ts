@@ -1,0 +1,74 @@
+/** What callers know of the free slots of workers. */
+import t from 'tap'
+import { defineEntity, Entities } from '../../../lib/entities/index.js'
+import { type CallOptions, Dispatcher } from '../../../lib/work/index.js'
+import { Simulation } from '../../../simulation/index.js'
+
+/** The peers 0 and 1 serve `resize` with four slots each. The others only call. */
+async function setting() {
+  const sim = new Simulation({ peers: 4 })
+  const work = sim.peers.map((peer) => new Dispatcher(peer)) as [Dispatcher, Dispatcher, Dispatcher, Dispatcher]
+  const later = (index: number, ms: number) =>
+    new Promise((resolve) => sim.peers[index]!.after(ms, () => resolve(index)))
+  for (const index of [0, 1]) work[index]!.serve('resize', () => later(index, 100), { concurrency: 4 })
+  await sim.run(2_000)
+  /** Makes as many calls as there are slots. Returns how many of them each worker has answered without a wait. */
+  const fill = async (caller: Dispatcher, options: CallOptions = {}): Promise<number[]> => {
+    const answered = [0, 0]
+    for (let i = 0; i < 8; i++) {
+      void caller.request<number>('resize', null, options).then((index) => answered[index]!++)
+      await sim.run(5)
+    }
+    await sim.run(110)
+    return [...answered]
+  }
+  return { sim, work, later, fill }
+}
+
+t.test('a caller gives its own worker calls again after a burst', async (t) => {
+  const { sim, work, fill } = await setting()
+  for (let i = 0; i < 4; i++) void work[0].request('resize')
+  for (let i = 0; i < 60; i++) void work[1].request('resize')
+  await sim.run(10_000)
+  t.strictSame(await fill(work[0]), [4, 4])
+})
+
+for (const [whose, opener, afterMs] of [
+  ['its own', 2, 10],
+  ["another caller's", 3, 2_000],
+] as const) {
+  t.test(`a caller uses the free slots of a worker that has ${whose} quiet streams open`, async (t) => {
+    const { sim, work, fill } = await setting()
+    work[0].serve('news', async function* () {
+      yield 'hello'
+      await new Promise(() => undefined)
+    })
+    await sim.run(2_000)
+    for (let i = 0; i < 20; i++) void work[opener].stream('news').next()
+    await sim.run(afterMs)
+    t.strictSame(await fill(work[2]), [4, 4])
+    t.strictSame(await fill(work[2], { probe: 2 }), [4, 4], 'with probes')
+    await sim.run(2_000)
+    t.strictSame(await fill(work[0]), [4, 4], 'the worker as its own caller')
+  })
+}
+
+t.test("a caller uses the free slots of a worker beside its entities' listeners, and after their bursts", async (t) => {
+  const { sim, work, later, fill } = await setting()
+  const Room = defineEntity('room', { state: () => ({}), methods: { wait: (_, ms: number) => later(0, ms) } })
+  const rooms = work.map((each, index) => new Entities(each, Room, { host: index === 0 }))
+  const waitIn = (caller: number, count: number, ms: number): void => {
+    for (let i = 0; i < count; i++) void rooms[caller]!.get(`room ${i}`).wait(ms)
+  }
+  await sim.run(2_000)
+  waitIn(3, 20, 0)
+  await sim.run(12_000)
+  // The reply to the first call reports all others. They are over before the next advert is due.
+  waitIn(2, 1, 10)
+  waitIn(3, 20, 20)
+  await sim.run(2_000)
+  t.strictSame(await fill(work[2]), [4, 4], 'after a burst')
+  for (let i = 0; i < 20; i++) rooms[3]!.listen(`room ${i}`)
+  await sim.run(2_000)
+  t.strictSame(await fill(work[2]), [4, 4], 'beside listeners')
+})
