@@ -25,4 +25,7 @@ export const ceilings: Readonly<Record<string, Readonly<Record<string, number>>>
   set: { instructions: 1.05 },
   spreading: { datagrams: 1.02, bytes: 1.05 },
   counter: { bytes: 1.05 },
+  // A healing opens more connections than in the baseline, and both phases together far fewer.
+  split40: { 'bytes, split': 1.05, 'connections, split': 0.55, 'bytes, healing': 0.25, 'connections, healing': 1.3 },
+  split80: { 'bytes, split': 1.05, 'connections, split': 0.33, 'bytes, healing': 0.12, 'connections, healing': 1.6 },
 }

@@ -11,7 +11,7 @@ import { measure } from './measure.js'
 import { rowsOf } from './rows.js'
 import { workloads } from './workloads.js'
 
-const columnWidths = [22, 32, 32, 6, 8]
+const columnWidths = [30, 32, 32, 6, 8]
 
 const names = Object.keys(workloads)
 const command = new Command('npm run cost --')

@@ -8,7 +8,7 @@ import { until } from '../lib/time.js'
 import type { Builds } from './build.js'
 import { cachegrind, instructionsBetweenReadings } from './cachegrind.js'
 import type { Measurement } from './rows.js'
-import type { Counts, Workload } from './workload.js'
+import type { Counts, TrafficWorkload, Workload } from './workload.js'
 import { workloads } from './workloads.js'
 
 /** Ports are fixed, because names decide the peers' order. They lie between the tests' and ephemeral ones. */
@@ -42,8 +42,9 @@ export async function measure(name: string, { probe, released, present }: Builds
       return [{ instructions: instructionsBetweenReadings(readings) / operations }]
     }
     if (server !== undefined) return [await run([...seededNode(1), ...args, await server.fresh()])]
+    const { seeds = trafficSeeds } = workload as TrafficWorkload
     const runs: Counts[] = []
-    for (let seed = 1; seed <= trafficSeeds; seed++) runs.push(await run([...seededNode(seed), ...args]))
+    for (let seed = 1; seed <= seeds; seed++) runs.push(await run([...seededNode(seed), ...args]))
     return runs
   }
 

@@ -20,6 +20,8 @@ export interface InstructionWorkload {
 export interface TrafficWorkload {
   readonly kind: 'traffic'
   readonly about: string
+  /** Default 4. */
+  readonly seeds?: number
   count(stage: Stage): Promise<Counts>
 }
 

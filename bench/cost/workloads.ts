@@ -3,6 +3,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { Telepathine } from '../../lib/index.js'
 import type * as DatabaseWorkloads from './database-workloads.js'
+import { partition } from './partition.js'
 import type { Stage } from './probe/stage.js'
 import type { Counts, Round, Workload } from './workload.js'
 
@@ -43,6 +44,8 @@ export const workloads: Readonly<Record<string, Workload>> = {
   set: { kind: 'instructions', about: 'a set reaches all of 8 peers, one at a time', prepare: singleSets },
   spreading: { kind: 'traffic', about: 'a set reaches all of 8 peers, one at a time', count: spreading },
   counter: { kind: 'traffic', about: 'memory of one of 10,000 counters on a peer', count: counters },
+  split40: inHalves(40),
+  split80: inHalves(80),
 }
 
 async function events(stage: Stage, count: number, valueOf: (i: number) => unknown): Promise<Round> {
@@ -204,4 +207,10 @@ async function usedBytes(stage: Stage): Promise<number> {
 /** Loads the workload when it runs, because the driver would take seconds to load in each run under valgrind. */
 function onDatabase(name: keyof typeof DatabaseWorkloads, about: string): Workload {
   return { kind: 'database', about, count: async (...args) => (await import('./database-workloads.js'))[name](...args) }
+}
+
+/** Two seeds, because four would take minutes of CPU. */
+function inHalves(size: number): Workload {
+  const about = `one of ${size} peers that split in halves and heal`
+  return { kind: 'traffic', about, seeds: 2, count: (stage) => partition(stage, size) }
 }

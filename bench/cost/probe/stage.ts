@@ -1,6 +1,7 @@
 import type * as Root from '../../../lib/index.js'
 import type * as Stores from '../../../lib/stores/index.js'
 import type * as Work from '../../../lib/work/index.js'
+import type * as Simulator from '../../../simulation/index.js'
 import { entryOf } from '../../lib/release.js'
 import type { Activity } from './activity.js'
 import type { TurnTime } from './turn-time.js'
@@ -26,6 +27,10 @@ export class Stage {
 
   loadStores(): Promise<typeof Stores> {
     return import(entryOf(this.#folder, './stores')) as Promise<typeof Stores>
+  }
+
+  loadSimulation(): Promise<typeof Simulator> {
+    return import(entryOf(this.#folder, './simulation')) as Promise<typeof Simulator>
   }
 
   /** Starts a peer on the next port. The first peer is the seed of all others. */
