@@ -5,12 +5,15 @@
 import { happens, pick, seededRandom, shuffle, type Random } from '../../lib/common/pure/random.js'
 import type { Threshold } from '../../lib/common/pure/thresholds.js'
 import { drawCallLimits } from './calls/draw.js'
+import { LastingFaults } from './lasting-faults.js'
 import { defaultLimits, features, type Limits, type Plan, type World } from './plan.js'
 import { Script, type Size } from './script.js'
 import { smallValues } from './thresholds.js'
 
 /** Two seeds in so many give a run of another size. */
 const rareEvery = 250
+/** The share of the usual seeds that end with faults that last. */
+const lastingShare = 0.4
 
 export function sizeOf(seed: number): Size {
   return seed % rareEvery === 0 ? 'huge' : seed % rareEvery === rareEvery / 2 ? 'long' : 'usual'
@@ -23,6 +26,9 @@ export function draw(seed: number, size = sizeOf(seed), releases = 0): Plan {
   const peers = drawPeers(size, random.fork('peers'))
   const script = new Script({ world, size, peers, releases }, random.fork('steps'))
   const steps = script.write()
+  const lasting = seededRandom(seed).fork('lasting')
+  if (size === 'usual' && happens(lasting, lastingShare))
+    steps.push(...new LastingFaults({ world, steps }, lasting).write())
   const maxPeers = Math.max(2 * peers + 4, mostRunning(steps))
   return { world: { ...world, profiles: world.profiles.map(limitPeers(maxPeers, random)) }, steps }
 }
@@ -78,6 +84,7 @@ function mostRunning(steps: Plan['steps']): number {
   let most = 0
   for (const step of steps) {
     if (step.op === 'start') most = Math.max(most, running.add(step.machine).size)
+    else if (step.op === 'visit') most = Math.max(most, running.size + 1)
     else if (step.op === 'end') running.delete(step.machine)
   }
   return most

@@ -38,12 +38,15 @@ type Operating =
   | { readonly is: 'seeded' }
   | { readonly is: 'killed'; readonly silently: boolean }
   | { readonly is: 'stalled'; readonly ms: number }
-  /** The network has a fault. `names`: one side of a partition, or both ends of a link. */
+  /** The network has a fault. `names`: one side of a partition, both ends of a link, or a deaf machine. */
   | { readonly is: 'disturbed'; readonly how: NetworkStep['op']; readonly names: readonly string[] }
   /** `from`: when the last message arrives that a clog has held back. */
   | { readonly is: 'healed'; readonly from: number }
   /** A dial of this process was rejected. */
   | { readonly is: 'turned away' }
+  /** So many dials of one address have failed within `ms`. That is its highest count within `dialWindowMs` so far. */
+  | { readonly is: 'dialled'; readonly address: string; readonly count: number; readonly ms: number }
+  | { readonly is: 'narrowed'; readonly mtu: number }
   | { readonly is: 'skewed' }
   /** The cluster has been free of faults and quiet, and all processes have reported a view. */
   | { readonly is: 'settled' }
@@ -60,7 +63,7 @@ type Membership =
       readonly isComplete: boolean
       readonly isFounder: boolean | undefined
     }
-  | { readonly is: 'stopping' | 'stopped' | 'viewed'; readonly view: View }
+  | { readonly is: 'stopping' | 'stopped' | 'viewed' | 'inspected'; readonly view: View }
   /** A sum of the view, which shows whether that still changes. */
   | { readonly is: 'summed'; readonly sum: number }
   | { readonly is: 'peer:new' | 'peer:start' | 'peer:forgotten'; readonly peer: string }

@@ -50,7 +50,7 @@ const options = command.parse().opts<Options>()
 const isReal = options.real === true
 if (isReal && options.beside.length > 0) command.error('error: --real runs these sources only; leave out --beside')
 const releases = await Promise.all(options.beside.map(releaseIn))
-const avoidable = switchesFor(releases.some(isOldRelease), releases.some(isEarlyRelease))
+const avoidable = switchesFor(releases.length > 0, releases.some(isOldRelease), releases.some(isEarlyRelease))
 const active = avoidable.filter((name) => !options.allow.includes(name))
 
 const subject = (['durable', 'entities'] as const).find((name) => options[name] === true)

@@ -1,5 +1,5 @@
 import type { Abilities, Fact, Happening } from './facts.js'
-import { defaultLimits, paces, type NetworkStep, type StartStep, type Step, type World } from './plan.js'
+import { agreementMs, defaultLimits, paces, type NetworkStep, type StartStep, type Step, type World } from './plan.js'
 import type { Order } from './program.js'
 import type { Stage } from './stage.js'
 
@@ -9,7 +9,7 @@ export const hiccupMs = 100
  * The time that a cluster has to settle, and for how long it must stay unchanged then. `brief` is for small writes
  * without a fault.
  */
-const quietMs = { brief: [2_000, 1_000], long: [15_000, 5_000] } as const
+const quietMs = { brief: [2_000, 1_000], long: [agreementMs, 5_000] } as const
 /** A cluster that still changes after so many of those times is read as it is. */
 const roundsMax = 100
 /** Time for `joined()`, `stop()` or an answer of a process. */
@@ -90,6 +90,11 @@ export class Operator {
         return stage.wait(patienceMs * this.#slowness, () => this.#running().every(({ phase }) => phase === 'joined'))
       case 'settle':
         return this.#settle()
+      case 'inspect':
+        for (const { machine } of this.#running()) this.#send(machine, step)
+        return undefined
+      case 'visit':
+        return this.#visit(step)
       case 'stall':
         return this.#stall(step.machine, step.ms)
       case 'suspend':
@@ -105,9 +110,9 @@ export class Operator {
     if (step.op === 'clog') this.#cloggedUntil = Math.max(this.#cloggedUntil, stage.now() + step.ms)
     if (step.op === 'heal') this.#report(0, { is: 'healed', from: Math.max(stage.now(), this.#cloggedUntil) })
     else if (step.op === 'skew') this.#report(0, { is: 'skewed' })
+    else if (step.op === 'narrow') this.#report(0, { is: 'narrowed', mtu: step.mtu })
     else {
-      const machines = 'machines' in step ? step.machines : 'from' in step ? [step.from, step.to] : []
-      this.#report(0, { is: 'disturbed', how: step.op, names: machines.map((each) => stage.addressOf(each)) })
+      this.#report(0, { is: 'disturbed', how: step.op, names: machinesOf(step).map((each) => stage.addressOf(each)) })
       this.#wasEventful = true
     }
     stage.disturb(step)
@@ -181,6 +186,14 @@ export class Operator {
     await this.#stop(process, 'stop')
     await this.#stage.wait(ms)
     this.#begin(process)
+  }
+
+  async #visit({ first, count, seed }: Extract<Step, { op: 'visit' }>): Promise<void> {
+    for (let machine = first; machine < first + count; machine++) {
+      await this.#start({ op: 'start', machine, seeds: [seed], profile: 0, listens: false })
+      await this.perform({ op: 'ready' })
+      await this.#end(machine, 'stop')
+    }
   }
 
   #stall(machine: number, ms: number): void {
@@ -281,6 +294,12 @@ export class Operator {
   #report(by: number, happening: Happening): void {
     this.#record({ at: this.#stage.now(), by, ...happening })
   }
+}
+
+function machinesOf(step: NetworkStep): readonly number[] {
+  if ('machines' in step) return step.machines
+  if ('machine' in step) return [step.machine]
+  return 'from' in step ? [step.from, step.to] : []
 }
 
 function isRunning({ phase }: Process): boolean {

@@ -40,6 +40,12 @@ export const paces = {
 
 /** The `timeoutMS` of each stop, times the slowness. */
 export const stopMs = 10_000
+/** The time in which peers that reach each other agree, times the slowness. */
+export const agreementMs = 15_000
+/** The smallest MTU that peers must work with. */
+export const mtuMin = 1_280
+/** Failed dials are counted over this time, at every pace. */
+export const dialWindowMs = 10_000
 
 /** The options that can differ between the peers of a cluster. */
 export interface Limits {
@@ -75,6 +81,10 @@ export type Step =
   | { readonly op: 'ready' }
   /** Ends all faults, waits until the cluster is quiet, and reads every process. */
   | { readonly op: 'settle' }
+  /** Reads every process, and ends no fault. */
+  | { readonly op: 'inspect' }
+  /** Processes on `count` machines, from `first` on, join through `seed` and stop, one after the other. */
+  | { readonly op: 'visit'; readonly first: number; readonly count: number; readonly seed: number }
   | { readonly op: 'stall'; readonly machine: number; readonly ms: number }
   /** All machines sleep, which costs no CPU time however long it lasts. */
   | { readonly op: 'suspend'; readonly ms: number }
@@ -101,6 +111,10 @@ export type NetworkStep =
   | { readonly op: 'link'; readonly from: number; readonly to: number; readonly changes: Partial<Conditions> }
   | { readonly op: 'clog'; readonly from: number; readonly to: number; readonly ms: number }
   | { readonly op: 'weather'; readonly changes: Partial<Conditions> }
+  /** The machine receives nothing, and can still send. */
+  | { readonly op: 'deafen'; readonly machine: number }
+  /** All links get an MTU of `mtuMin` or more, except for what the `spared` machines send. That excuses no rule. */
+  | { readonly op: 'narrow'; readonly mtu: number; readonly spared?: readonly number[] }
   | { readonly op: 'heal' }
   | { readonly op: 'skew'; readonly machine: number; readonly ms: number }
 

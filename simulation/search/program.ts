@@ -34,7 +34,7 @@ export interface Surroundings {
 /** A command of the plan, or one that the operator needs for its own steps. */
 export type Order =
   | Command
-  | { readonly op: 'start' | 'drain' | 'disarm' | 'view' | 'sum' }
+  | { readonly op: 'start' | 'drain' | 'disarm' | 'view' | 'inspect' | 'sum' }
   | { readonly op: 'addPeer'; readonly address: string }
   | { readonly op: 'probe'; readonly targets: readonly string[]; readonly timeout: number }
 
@@ -116,6 +116,8 @@ export class Program {
       case 'view':
         this.#calls?.rest()
         return report({ is: 'viewed', view: this.#view() })
+      case 'inspect':
+        return report({ is: 'inspected', view: this.#view() })
       case 'sum':
         return report({ is: 'summed', sum: sumOf(this.#view()) + (this.#calls?.sum() ?? 0) })
     }

@@ -3,7 +3,7 @@
  * this order and before those of `open-faults.ts`.
  */
 import { mayFail } from './calls/plan.js'
-import type { Plan, Step } from './plan.js'
+import type { Plan, StartStep, Step } from './plan.js'
 import {
   commands,
   commandsIn,
@@ -11,6 +11,7 @@ import {
   has,
   limits,
   rangeOf,
+  runningAfter,
   settle,
   steps,
   when,
@@ -42,6 +43,30 @@ const noCallKeys = commands((command) => {
   const { key: _, ...rest } = command
   return rest
 })
+
+/** Faults of the releases up to 1.5.0. */
+export const recentFaults: Readonly<Record<string, Switch>> = {
+  /** A peer that receives nothing stays alive, or flaps. Cut links do the same to it, but excuse the round. */
+  'deaf-peer-stays-alive': steps((step, _, plan) => {
+    if (step.op !== 'deafen') return step
+    const running = runningAt(step, plan)
+    if (!running.some((each) => each.machine === step.machine && isReleased(each))) return step
+    const changes = { datagrams: false, streams: false }
+    const others = running.filter(({ machine }) => machine !== step.machine)
+    return others.map(({ machine }): Step => ({ op: 'link', from: machine, to: step.machine, changes }))
+  }),
+  /** Datagrams need an MTU of up to 1,428. Other peers must pass them on within the small one. */
+  'batch-stuck-at-small-mtu': steps((step, _, plan) => {
+    if (step.op !== 'narrow') return step
+    const released = runningAt(step, plan).filter(isReleased)
+    return { ...step, spared: released.map(({ machine }) => machine) }
+  }),
+  /** A peer whose digest of all logs outgrows a datagram dials a missing seed without a pause. */
+  'seed-dialled-without-pause': when(
+    releaseMayLoseSeed,
+    steps((step) => (step.op === 'visit' ? [] : step)),
+  ),
+}
 
 /** Faults of the releases up to 1.2.0. */
 export const releasedFaults: Readonly<Record<string, Switch>> = {
@@ -226,6 +251,24 @@ export const earlyFaults: Readonly<Record<string, Switch>> = {
   'joined-through-newcomer': steps((step, round) =>
     step.op === 'start' && round[0]?.op === 'settle' && round.some(isStart) ? [{ op: 'ready' }, step] : step,
   ),
+}
+
+function isReleased({ release }: StartStep): boolean {
+  return release !== undefined
+}
+
+function runningAt(step: Step, plan: Plan): StartStep[] {
+  return runningAfter(plan.steps.slice(0, plan.steps.indexOf(step)))
+}
+
+/** Whether a peer of an earlier release may lack a seed at some time after the visitors. */
+function releaseMayLoseSeed(plan: Plan): boolean {
+  const visit = plan.steps.findIndex(({ op }) => op === 'visit')
+  if (visit < 0) return false
+  const later = plan.steps.slice(visit).filter((step) => step.op === 'start')
+  const released = [...runningAfter(plan.steps.slice(0, visit)), ...later].filter(isReleased)
+  const staying = does(({ op }) => op === 'stop')(plan) ? [] : runningAfter(plan.steps).map(({ machine }) => machine)
+  return released.some(({ seeds }) => seeds !== 'name' && seeds.some((seed) => !staying.includes(seed)))
 }
 
 /** Settling takes CPU time, so a plan with many ends runs without shared data instead. */

@@ -1,6 +1,6 @@
 /** The means by which a switch takes its trigger out of a plan. */
 import type { Rule } from './model/rules.js'
-import type { Command, defaultLimits, Feature, Limits, Plan, Step } from './plan.js'
+import type { Command, defaultLimits, Feature, Limits, Plan, StartStep, Step } from './plan.js'
 
 export type Rewrite = (plan: Plan) => Plan
 
@@ -66,6 +66,16 @@ export function commandsIn(some: readonly Step[]): Command[] {
 
 function innerOf(command: Command): Command {
   return command.op === 'react' ? command.command : command
+}
+
+/** The starts of the processes that no later step ends. A process can also stop in a handler. */
+export function runningAfter(some: readonly Step[]): StartStep[] {
+  const running = new Map<number, StartStep>()
+  for (const step of some) {
+    if (step.op === 'start' && !running.has(step.machine)) running.set(step.machine, step)
+    else if (step.op === 'end') running.delete(step.machine)
+  }
+  return [...running.values()]
 }
 
 /** The lowest and highest value of a limit. */

@@ -60,7 +60,7 @@ export async function run({ world, steps }: Plan, options: RunOptions = {}): Pro
       tally.addStep(step)
       const performing = operator.perform(step)
       if (performing !== undefined) await performing
-      if (step.op === 'settle') judge()
+      if (step.op === 'settle' || (step.op === 'inspect' && !isReal)) judge()
       if (model.findings.length > 0) break
     }
   } catch (error) {

@@ -4,10 +4,10 @@ import { Machine } from '../world/machine.js'
 import { Network } from '../world/network.js'
 import { present, type Release } from '../release.js'
 import { VirtualTime } from '../world/time.js'
+import { CountedTransport } from './counted-transport.js'
 import type { Fact } from './facts.js'
 import type { NetworkStep, World } from './plan.js'
 import { Program, type Order, type Setup } from './program.js'
-import { RejectedTransport } from './rejected-transport.js'
 import type { Stage } from './stage.js'
 
 const host = 'peers.test'
@@ -75,7 +75,10 @@ export class SimulatedStage implements Stage {
     const machine = this.#machine(index)
     const clock = machine.boot()
     const { epoch, host: address, port } = machine
-    const transport = new RejectedTransport(machine, this.#network)
+    const transport = new CountedTransport(machine, this.#network)
+    transport.now = () => this.now()
+    transport.counted = (to, count, ms) =>
+      this.#record({ at: this.now(), by: setup.number, is: 'dialled', address: to, count, ms })
     transport.rejects = (to, reject) => {
       const other = this.#isRejecting ? this.#network.machine(to) : undefined
       if (other?.socket === undefined || other.group === machine.group) return false
@@ -135,6 +138,14 @@ export class SimulatedStage implements Stage {
         return network.clog(indexOf(step.from), indexOf(step.to), step.ms)
       case 'weather':
         return network.set(step.changes)
+      case 'deafen':
+        for (const other of this.#others(step.machine)) network.cut(other, step.machine)
+        return
+      case 'narrow':
+        for (const from of step.spared ?? []) {
+          for (const to of this.#others(from)) network.link(from, to, { mtu: Infinity })
+        }
+        return network.set({ mtu: step.mtu })
       case 'heal':
         this.#doLookupsFail = this.#isRejecting = false
         this.publish(this.#published)
@@ -148,6 +159,11 @@ export class SimulatedStage implements Stage {
   async close(): Promise<void> {
     for (const machine of this.#programs.keys()) this.kill(machine, true)
     await turn()
+  }
+
+  #others(index: number): number[] {
+    const machine = this.#machine(index)
+    return this.#machines.filter((other) => other !== machine).map((other) => other.index)
   }
 
   #machine(index: number): Machine {

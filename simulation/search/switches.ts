@@ -2,10 +2,10 @@ import type { Release } from '../release.js'
 import type { Rule } from './model/rules.js'
 import { openFaults } from './open-faults.js'
 import type { Plan } from './plan.js'
-import { earlyFaults, releasedFaults } from './released-faults.js'
+import { earlyFaults, recentFaults, releasedFaults } from './released-faults.js'
 import type { Switch } from './rewrite.js'
 
-const switches = { ...earlyFaults, ...releasedFaults, ...openFaults }
+const switches = { ...earlyFaults, ...releasedFaults, ...recentFaults, ...openFaults }
 
 /** Whether a release is 1.0.0 or 1.1.0. */
 export function isEarlyRelease({ Telepathine }: Release): boolean {
@@ -18,10 +18,15 @@ export function isOldRelease({ Telepathine }: Release): boolean {
 }
 
 /** The names of the faults that a run must avoid. */
-export function switchesFor(isBesideOldRelease: boolean, isBesideEarlyRelease = isBesideOldRelease): string[] {
+export function switchesFor(
+  isBesideRelease: boolean,
+  isBesideOldRelease = isBesideRelease,
+  isBesideEarlyRelease = isBesideOldRelease,
+): string[] {
   return Object.keys({
     ...(isBesideEarlyRelease && earlyFaults),
     ...(isBesideOldRelease && releasedFaults),
+    ...(isBesideRelease && recentFaults),
     ...openFaults,
   })
 }

@@ -6,6 +6,7 @@ import { Events } from './events.js'
 import { Health } from './health.js'
 import { Joining } from './joining.js'
 import { Keys } from './keys.js'
+import { Lasting } from './lasting.js'
 import { Membership } from './membership.js'
 import { Presence } from './presence.js'
 import { Registers } from './registers.js'
@@ -31,7 +32,9 @@ export class Model {
     const truth = (this.#truth = new Truth(world, isExact))
     this.#calls = new Calls(truth, this.#check)
     this.#parts = [
-      ...[Membership, Joining, Health, Keys, Events, Presence, Counters].map((Kind) => new Kind(truth, this.#check)),
+      ...[Membership, Joining, Health, Keys, Events, Presence, Counters, Lasting].map(
+        (Kind) => new Kind(truth, this.#check),
+      ),
       this.#calls,
       new Registers(truth, this.#check, 'maps'),
       new Registers(truth, this.#check, 'beliefs'),

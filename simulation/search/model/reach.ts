@@ -10,8 +10,14 @@ interface Fault {
   until: number
   /** The machines that it can make look dead; undefined: all. */
   readonly names: readonly string[] | undefined
+  readonly deafness?: Deafness
   /** Whether it hinders messages between two machines. */
   hinders(a: string, b: string): boolean
+}
+
+interface Deafness {
+  readonly name: string
+  readonly since: number
 }
 
 interface Named {
@@ -45,18 +51,25 @@ export class Reach {
     return this.#faults.every(({ until }) => until < since)
   }
 
+  /** The machine that receives nothing, if that still lasts and is the only fault of this round. */
+  get deafness(): Deafness | undefined {
+    const [fault] = this.#faults
+    return this.#faults.length === 1 && fault?.until === Infinity ? fault.deafness : undefined
+  }
+
   stalled({ name }: Named, until: number): void {
     const hinders = (a: string, b: string): boolean => a === name || b === name
     this.#faults.push({ until: until + refuteMs * this.#slowness, names: [name], hinders })
   }
 
-  disturbed({ how, names }: FactOf<'disturbed'>): void {
+  disturbed({ how, names, at }: FactOf<'disturbed'>): void {
     if (how === 'lookups') return void (this.lookupsFailUntil = Infinity)
     if (how === 'reject') this.rejectsUntil = Infinity
     const isLink = how === 'link' || how === 'clog'
     const hinders = (a: string, b: string): boolean =>
       isLink ? names.includes(a) && names.includes(b) : how === 'weather' || names.includes(a) !== names.includes(b)
-    this.#faults.push({ until: Infinity, names: isLink ? names : undefined, hinders })
+    const deaf = how === 'deafen' && { deafness: { name: names[0] as string, since: at } }
+    this.#faults.push({ until: Infinity, names: isLink ? names : undefined, hinders, ...deaf })
   }
 
   /** The network has no faults from `at` on. */

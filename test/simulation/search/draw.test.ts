@@ -1,7 +1,7 @@
 import t from 'tap'
 import { thresholds } from '../../../lib/common/pure/thresholds.js'
 import { draw } from '../../../simulation/search/draw.js'
-import { features } from '../../../simulation/search/plan.js'
+import { features, type Plan, type Step } from '../../../simulation/search/plan.js'
 import { commandsIn } from '../../../simulation/search/rewrite.js'
 import { applySwitches, switchesFor } from '../../../simulation/search/switches.js'
 
@@ -19,11 +19,14 @@ t.test('the switches leave plans with every feature, step, command and threshold
   t.strictSame(sorted(steps.map((step) => (step.op === 'end' ? step.how : step.op))), [
     'clog',
     'cycle',
+    'deafen',
     'drain',
     'heal',
+    'inspect',
     'kill',
     'link',
     'lookups',
+    'narrow',
     'partition',
     'ready',
     'reject',
@@ -35,6 +38,7 @@ t.test('the switches leave plans with every feature, step, command and threshold
     'stop',
     'suspend',
     'vanish',
+    'visit',
     'wait',
     'weather',
   ])
@@ -79,6 +83,20 @@ t.test('the 60 days pass with at most two dials of a missing seed each second, a
   })
   t.equal(Math.max(...runs.map(({ dials }) => dials)), 2)
   t.ok(runs.filter(({ hasEnded }) => hasEnded).length >= 10)
+})
+
+t.test('the switches for releases spare only the peers of a release from the faults that last', async (t) => {
+  const start = { op: 'start', seeds: 'name', profile: 0, listens: true } as const
+  const starts: Step[] = [
+    { ...start, machine: 0, release: 0 },
+    { ...start, machine: 1 },
+  ]
+  const switched = (step: Step): Plan['steps'] =>
+    applySwitches({ world: draw(1).world, steps: [...starts, step] }, switchesFor(true, false)).plan.steps.slice(2)
+  t.strictSame(switched({ op: 'deafen', machine: 1 }), [{ op: 'deafen', machine: 1 }])
+  t.match(switched({ op: 'deafen', machine: 0 }), [{ op: 'link', from: 1, to: 0 }])
+  t.strictSame(switched({ op: 'narrow', mtu: 1_280 }), [{ op: 'narrow', mtu: 1_280, spared: [0] }])
+  t.match(switched({ op: 'visit', first: 2, count: 200, seed: 0 }), [{ op: 'visit' }])
 })
 
 t.test('maxPeers leaves room for a cluster that grows from one peer to ten', async (t) => {

@@ -1,9 +1,18 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { formatPlan, readPlan } from '../../../simulation/search/plan-file.js'
+import { formatPlan, readPlan, type KeptPlan } from '../../../simulation/search/plan-file.js'
+import { recentFaults } from '../../../simulation/search/released-faults.js'
 import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { search } from './fixtures/search.js'
+
+/** Writes a kept plan to a file, with an earlier release for each start. */
+async function writeReleased(name: string, file: string): Promise<KeptPlan> {
+  const plan = await readPlan(`test/simulation/search/kept/${name}.json`)
+  const steps = plan.steps.map((step) => (step.op === 'start' ? { ...step, release: 0 } : step))
+  await writeFile(file, formatPlan({ ...plan, steps }))
+  return plan
+}
 
 t.test('fixed seeds of entities break no rule', async (t) => {
   const { code, output } = await search(t, '--entities', '--seed', '11', '--count', '10')
@@ -19,13 +28,21 @@ for (const { version, commit } of besideReleases) {
   })
 }
 
+for (const name of Object.keys(recentFaults)) {
+  t.test(`the plan ${name} breaks its rule with peers of 1.5.0, unless its switch applies`, async (t) => {
+    const file = join(t.testdir(), 'plan.json')
+    const plan = await writeReleased(name, file)
+    const args = ['--plan', file, '--beside', await releasedPackage('8a3ce06')]
+    t.match(await search(t, ...args, '--allow', name), { code: 1, output: new RegExp(`^violated: .* ${plan.rule} `) })
+    t.match(await search(t, ...args), { code: 0 })
+  })
+}
+
 t.test('a finding ends with 1 and a command that repeats it, and shrinks to a plan that has it too', async (t) => {
   const allowed = ['--beside', await releasedPackage('031fd48'), '--allow', 'counter-peers-disagree']
   const file = join(t.testdir(), 'plan.json')
   const kept = join(t.testdirName, 'released.json')
-  const plan = await readPlan('test/simulation/search/kept/counter-peers-disagree.json')
-  const steps = plan.steps.map((step) => (step.op === 'start' ? { ...step, release: 0 } : step))
-  await writeFile(kept, formatPlan({ ...plan, steps }))
+  await writeReleased('counter-peers-disagree', kept)
   const { code, output } = await search(t, '--plan', kept, ...allowed, '--shrink', file)
   t.equal(code, 1)
   t.match(output, `again: npm run search -- --plan ${kept} ${allowed.join(' ')}\n`)

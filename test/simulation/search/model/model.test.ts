@@ -31,7 +31,7 @@ const on = (machine: number, ...commands: Command[]): Step[] =>
 const set = (space: 'keys' | 'maps', key: string): Command => ({ op: 'set', space, key, ...one })
 const setDefault: Command = { op: 'default', space: 'maps', key: 'd', ...one }
 
-/** Processes 1 to 4 run on machines 0 to 3. Then process 5 joins, 3 stops and 4 is killed. */
+/** Processes 1 to 4 run on machines 0 to 3. Then process 5 joins, 3 stops and 4 is killed. At last, 5 is deaf. */
 const steps: Step[] = [
   start(0),
   start(1),
@@ -52,6 +52,11 @@ const steps: Step[] = [
   { op: 'end', machine: 2, how: 'stop' },
   settle,
   { op: 'end', machine: 3, how: 'kill' },
+  settle,
+  { op: 'deafen', machine: 4 },
+  ...on(0, set('keys', 'during'), set('maps', 'during'), { ...say, durationMS: 30_000 }),
+  { op: 'wait', ms: 15_000 },
+  { op: 'inspect' },
   settle,
 ]
 
@@ -109,6 +114,10 @@ const lowerLimit = edit(
   ({ by }) => by === 2,
 )
 
+const deafened = first(right, 'disturbed')
+const dropsDeaf = ({ by, peer }: FactOf<'peer:stop'>) => by === 1 && peer === deafened.names[0]
+const whileDeaf = (other: object) => edit('peer:stop', beside(other), dropsDeaf)
+
 const planted: Record<Rule, Plant[]> = {
   crash: [edit('said', beside({ is: 'error', message: 'no', isOwn: false }))],
   hang: [edit('said', beside({ is: 'held' }))],
@@ -136,6 +145,20 @@ const planted: Record<Rule, Plant[]> = {
     ),
   ],
   detection: [edit('peer:stop', later(1_000), ({ reason }) => reason === 'failed')],
+  deafPeer: [
+    views('inspected', 1, ({ live }) => ({ live: [...live, ...deafened.names] })),
+    whileDeaf({ is: 'peer:start', peer: deafened.names[0] }),
+  ],
+  healthyMembers: [
+    views('inspected', 1, () => ({ live: [] })),
+    whileDeaf({ is: 'peer:stop', peer: '10.0.0.1:9000', reason: 'failed' }),
+  ],
+  healthyWrites: [
+    views('inspected', 2, noKeysOf(0)),
+    views('inspected', 2, () => ({ maps: new Map() })),
+    edit('heard', later(15_500), ({ by, at }) => by === 2 && at > deafened.at),
+  ],
+  dialRate: [edit('said', beside({ is: 'dialled', address: '10.0.0.9:9000', count: 51, ms: 9_000 }))],
   joinTime: [
     edit(
       'joined',
@@ -226,5 +249,12 @@ t.test('each rule finds the faults that are planted in the facts of that run', a
   t.strictSame(Object.keys(planted), Object.keys(rules))
   for (const [rule, plants] of Object.entries(planted)) {
     plants.forEach((plant, i) => t.ok(broken(plant(right)).includes(rule as Rule), `${rule} ${i + 1}`))
+  }
+})
+
+t.test('a second fault excuses the rules for a fault that lasts', async (t) => {
+  const stalled = whileDeaf({ is: 'stalled', ms: 1_000 })
+  for (const rule of ['deafPeer', 'healthyMembers', 'healthyWrites'] as const) {
+    for (const plant of planted[rule].slice(0, 1)) t.strictSame(broken(stalled(plant(right))), [], rule)
   }
 })

@@ -1,0 +1,147 @@
+import type { Fact, FactOf, View } from '../facts.js'
+import { agreementMs, dialWindowMs } from '../plan.js'
+import { isInForce } from './lifetime.js'
+import type { Check } from './rules.js'
+import { entryOf, type Part, type Process, type Truth } from './truth.js'
+
+/**
+ * Failed dials of one address within `dialWindowMs`. Three timers add up: 14 dials of a seed, 8 of a neighbour, and
+ * without UDP 23 exchanges with a dead member.
+ */
+const dialsMax = 50
+
+interface Write {
+  readonly writer: Process
+  readonly fact: FactOf<'set' | 'said'>
+}
+
+/**
+ * What holds while one fault lasts: a deaf peer, a small MTU, or a seed that is down. A process is **healthy** if it
+ * has run since before the round, and is not deaf. Any further fault of the network, and any stall, excuses the round.
+ */
+export class Lasting implements Part {
+  readonly #truth: Truth
+  readonly #check: Check
+  /** The writes of this round, by key or by number of the event. Undefined: the key has changed again. */
+  readonly #writes = new Map<string, Write | undefined>()
+  /** The events that each process has heard in this round, and the senders of which it has reported a gap. */
+  readonly #heard = new Map<Process, Set<number | string>>()
+
+  constructor(truth: Truth, check: Check) {
+    this.#truth = truth
+    this.#check = check
+  }
+
+  take(fact: Fact, process: Process): void {
+    switch (fact.is) {
+      case 'dialled':
+        return this.#check(
+          'dialRate',
+          fact.count <= dialsMax,
+          () =>
+            `${process.label} has dialled ${fact.address} in vain ${fact.count} times in ${Math.round(fact.ms)} ms; ` +
+            `${dialsMax} are allowed in ${dialWindowMs} ms`,
+        )
+      case 'set':
+      case 'deleted': {
+        const place = `${fact.space} ${fact.space === 'keys' ? process.number : ''} ${fact.key}`
+        const isPlain = fact.is === 'set' && fact.space !== 'beliefs' && fact.defaultAt === undefined
+        return void this.#writes.set(place, isPlain && !this.#writes.has(place) ? { writer: process, fact } : undefined)
+      }
+      case 'said':
+        return void this.#writes.set(String(fact.id), { writer: process, fact })
+      case 'heard':
+      case 'missed':
+        return void entryOf(this.#heard, process, () => new Set()).add(fact.is === 'heard' ? fact.id : fact.peer)
+      case 'peer:start':
+      case 'peer:stop':
+        return this.#membershipChanged(fact, process)
+      case 'inspected':
+        return this.#inspected(fact.view, process)
+      default:
+    }
+  }
+
+  settled(): void {
+    this.#writes.clear()
+    this.#heard.clear()
+  }
+
+  /** Without a deaf peer, `membership.ts` judges these reports. */
+  #membershipChanged(fact: { readonly is: string; readonly peer: string }, observer: Process): void {
+    const deaf = this.#deaf()?.process
+    const peer = this.#truth.named(fact.peer)
+    if (deaf === undefined || peer === undefined || !this.#isHealthy(observer)) return
+    if (peer === deaf) {
+      this.#check('deafPeer', fact.is === 'peer:stop', () => `${observer.label} takes the deaf ${deaf.label} back`)
+    } else if (fact.is === 'peer:stop' && peer.isRunning) {
+      this.#check('healthyMembers', false, () => `${observer.label} drops ${peer.label}, while ${deaf.label} is deaf`)
+    }
+  }
+
+  #inspected(view: View, observer: Process): void {
+    const truth = this.#truth
+    const deaf = this.#deaf()
+    if (!this.#isHealthy(observer)) return
+    if (!truth.isExact || (deaf === undefined && !truth.reach.isFaultless(truth.settledAt))) {
+      return this.#check.excuse('healthyMembers')
+    }
+    if (deaf !== undefined && this.#isDue(deaf.since)) {
+      const lists = (): string => `${observer.label} lists ${deaf.process.label}, deaf for ${this.#age(deaf.since)}`
+      this.#check('deafPeer', !view.live.includes(deaf.process.name), lists)
+    }
+    const others = truth.running().filter((other) => other !== observer && this.#isHealthy(other))
+    for (const { name, label } of others) {
+      this.#check('healthyMembers', view.live.includes(name), () => `${observer.label} does not list ${label}`)
+    }
+    for (const write of this.#writes.values()) {
+      if (write !== undefined && others.includes(write.writer)) this.#checkWrite(write, view, observer)
+    }
+  }
+
+  #checkWrite({ writer, fact }: Write, view: View, observer: Process): void {
+    const { at, id, bytes } = fact
+    const [space, key, ms] =
+      fact.is === 'set' ? [fact.space, fact.key, fact.ttlMs] : (['events', '', fact.durationMs] as const)
+    if (!observer.features.includes(space) || !this.#isDue(at)) return
+    if (!isInForce(this.#truth, { at, expiresAt: at + ms })) return
+    const heard = this.#heard.get(observer)
+    const ids = space === 'maps' ? view.maps : view.keys.get(writer.name)
+    const hasArrived = space === 'events' ? heard?.has(id) === true : ids?.get(key) === id
+    const isAtLimit =
+      observer.mayLeaveOut(writer, key, bytes) || (space === 'events' && heard?.has(writer.name) === true)
+    if (!hasArrived && isAtLimit) return this.#check.excuse('healthyWrites')
+    this.#check(
+      'healthyWrites',
+      hasArrived,
+      () =>
+        `${observer.label} lacks ${id} in ${space} of ${writer.label}, of up to ${bytes} bytes, after ${this.#age(at)}`,
+    )
+  }
+
+  /** The deaf process, while that is the round's only fault, and no process has started or ended. */
+  #deaf(): { readonly process: Process; readonly since: number } | undefined {
+    const truth = this.#truth
+    const { deafness } = truth.reach
+    if (deafness === undefined || !truth.isExact) return undefined
+    const process = truth.named(deafness.name)
+    const isUnchanged = (each: Process): boolean =>
+      each.isRunning ? truth.isSettled(each) : each.goneAt < truth.settledAt
+    return process?.isRunning === true && truth.processes.every(isUnchanged)
+      ? { process, since: deafness.since }
+      : undefined
+  }
+
+  #isHealthy(process: Process): boolean {
+    return process.isRunning && this.#truth.isSettled(process) && process.name !== this.#truth.reach.deafness?.name
+  }
+
+  /** Whether the cluster has had its time since then. Virtual time has fractions, so the difference is rounded. */
+  #isDue(at: number): boolean {
+    return Math.round(this.#truth.now - at) >= agreementMs * this.#truth.slowness
+  }
+
+  #age(at: number): string {
+    return `${Math.round(this.#truth.now - at)} ms`
+  }
+}
