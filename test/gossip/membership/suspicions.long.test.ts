@@ -2,7 +2,7 @@ import t from 'tap'
 import { Simulation } from '../../../simulation/index.js'
 import { present, releaseIn } from '../../../simulation/release.js'
 import { besideReleases, releasedPackage } from '../../fixtures/release.js'
-import { dropsOf, refuseAll } from '../fixtures/refusals.js'
+import { dropsOf, from, isWhole, refuseAll } from '../fixtures/refusals.js'
 
 for (const { version, commit } of besideReleases) {
   /** The peers 0, 1 and 2 are of the release. */
@@ -36,3 +36,20 @@ for (const { version, commit } of besideReleases) {
     }
   })
 }
+
+t.test('healthy peers keep each other while the messages of 4 of 128 peers are held up, twice', async (t) => {
+  const sim = new Simulation({ peers: 128 })
+  await sim.run(15_000)
+  const drops = dropsOf(sim, from(4, sim))
+  for (let round = 0; round < 2; round++) {
+    for (const sick of [0, 1, 2, 3]) {
+      for (const other of sim.peers.keys()) {
+        sim.network.clog(sick, other, 8_000)
+        sim.network.clog(other, sick, 8_000)
+      }
+    }
+    await sim.run(9_000)
+  }
+  t.strictSame([drops, sim.violations], [[], []])
+  t.ok(isWhole(sim))
+})
