@@ -164,6 +164,34 @@ for (const peers of [2, 4, 12]) {
   })
 }
 
+seeded('peers of one machine that hear only each other are dropped once, and return', 8, async (t, seed) => {
+  const sim = new Simulation({ peers: 7, seed })
+  await sim.run(4_000)
+  const [sick, healthy] = [[0, 1, 2], from(3, sim)]
+  const [drops, falseDrops] = [dropsOf(sim, healthy, sick), dropsOf(sim, healthy)]
+  for (const other of healthy) for (const one of sick) sim.network.cut(other, one)
+  await sim.run(20_000)
+  t.strictSame([drops.length, new Set(drops).size], [12, 12])
+  t.ok(healthy.every((index) => sim.peers[index]!.livePeers().length === 3))
+  sim.heal()
+  await sim.run(2_000)
+  t.ok(isWhole(sim))
+  t.strictSame([falseDrops, sim.violations], [[], []])
+})
+
+t.test('a peer that can receive but not send drops the others, and reports none of them later', async (t) => {
+  const sim = new Simulation({ peers: 8 })
+  await sim.run(4_000)
+  for (const other of from(1, sim)) sim.network.cut(0, other)
+  await sim.run(15_000)
+  t.strictSame(sim.peers[0]!.livePeers(), [])
+  const own = (): number => sim.peers[0]!.viewOf(sim.peers[0]!.name)!.maxVersion
+  t.ok(own() <= 2 + 4, `its log has ${own()} entries: its opening, and a refutation for each observer at most`)
+  sim.heal()
+  await sim.run(2_000)
+  t.ok(isWhole(sim))
+})
+
 for (const peers of [2, 6]) {
   seeded(`one of ${peers} peers stays a member while all others are blocked`, 8, async (t, seed) => {
     const sim = new Simulation({ peers, seed })
