@@ -118,6 +118,7 @@ export class Link {
 
   /** Continues a stalled stream at its next retransmission. The longer the stall, the later that is (TCP backoff). */
   networkChanged(): void {
+    this.#pacer?.networkChanged()
     const other = this.#other
     if (this.#hasDialled && other !== undefined && this.#network.refuses(this.owner.machine, other.owner.machine)) {
       for (const end of [this, other]) end.#answer(this.owner.machine, () => end.#fail('closed'))

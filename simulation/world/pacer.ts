@@ -1,12 +1,19 @@
+import type { Bottleneck } from './bandwidth.js'
 import type { Machine } from './machine.js'
 import type { Network } from './network.js'
-import type { ScheduledEvent } from './queue.js'
 
 /** Largest TCP segment. */
 export const segmentBytes = 1_400
 
 /** Headers of IPv4 and TCP. */
 const segmentHeaderBytes = 40
+
+/** A queued segment, and the limits that it waits for. */
+interface Segment {
+  readonly bytes: number
+  readonly sending: Bottleneck | undefined
+  readonly receiving: Bottleneck | undefined
+}
 
 /** The connection that a {@link Pacer} feeds. */
 interface PacedLink {
@@ -20,7 +27,7 @@ interface PacedLink {
  * Holds the frames of one direction of a connection until the bandwidth has carried them. Only one segment is queued at
  * a time, so connections share a bandwidth equally, and a new limit applies to the frames that wait.
  */
-export class Pacer implements ScheduledEvent {
+export class Pacer {
   readonly #network: Network
   readonly #from: Machine
   readonly #to: Machine
@@ -28,7 +35,7 @@ export class Pacer implements ScheduledEvent {
   readonly #frames: Uint8Array[] = []
   /** Bytes of the first frame that were queued. */
   #sentBytes = 0
-  #isSending = false
+  #segment: Segment | undefined
   #onEmpty: (() => void) | undefined
 
   constructor(network: Network, from: Machine, to: Machine, link: PacedLink) {
@@ -40,7 +47,7 @@ export class Pacer implements ScheduledEvent {
 
   /** Whether a segment is queued. */
   get isSending(): boolean {
-    return this.#isSending
+    return this.#segment !== undefined
   }
 
   add(frame: Uint8Array): void {
@@ -60,23 +67,32 @@ export class Pacer implements ScheduledEvent {
     return this.#frames.splice(0).length
   }
 
-  /** The queued segment has passed. */
-  run(): void {
-    this.#isSending = false
+  /** Queues the segment anew if a limit has changed. Under the former one, it could wait for minutes. */
+  networkChanged(): void {
+    const segment = this.#segment
+    if (segment === undefined) return
+    if (segment.sending === this.#from.sending && segment.receiving === this.#to.receiving) return
+    this.#sentBytes = Math.max(0, this.#sentBytes - segment.bytes)
+    this.#end(segment)
+  }
+
+  #end(segment: Segment): void {
+    if (this.#segment !== segment) return
+    this.#segment = undefined
     this.resume()
   }
 
   /** Forwards the frames that have passed, and queues the next segment. */
   resume(): void {
-    while (!this.#isSending && !this.#link.isBlocked()) {
+    while (!this.isSending && !this.#link.isBlocked()) {
       const [frame] = this.#frames
       if (frame === undefined) return this.#onEmpty?.()
       const bytes = Math.min(segmentBytes, frame.length - this.#sentBytes)
       const us = bytes === 0 ? 0 : this.#network.queueUs(this.#from, this.#to, 'stream', bytes + segmentHeaderBytes)
       if (us > 0) {
         this.#sentBytes += bytes
-        this.#isSending = true
-        this.#network.time.after(us, this)
+        const segment = (this.#segment = { bytes, sending: this.#from.sending, receiving: this.#to.receiving })
+        this.#network.time.after(us, { run: () => this.#end(segment) })
       } else {
         this.#sentBytes = 0
         this.#frames.shift()

@@ -80,7 +80,7 @@ t.test('heal releases the frames that wait, in their order', async (t) => {
   sendSegments(a, b, 1)
   world.run(100)
   t.strictSame(sizes(b), ['frame 140000 bytes', 'frame 1400 bytes'])
-  t.strictSame(times(b), [100, 100])
+  t.strictSame(times(b), [95, 95], 'also the segment that was queued')
 })
 
 t.test('a limit stays if it is left out, and Infinity lifts it', async (t) => {
