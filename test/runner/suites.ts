@@ -25,6 +25,7 @@ export const gateFiles: readonly string[] = [
   'runner/parts',
   'cluster/hostile',
   'peer/stop-registry',
+  'peer/departure',
   'cluster/sealed',
   'peer/serving/server-clients',
   'peer/serving/fastify',
