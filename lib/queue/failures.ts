@@ -4,7 +4,7 @@ import { TelepathineError } from '../common/errors.js'
 export interface FailureFacts {
   /** The operation has sent no write, or only refused ones. Users see that as `maybeExecuted: false`. */
   readonly isUnsent: boolean
-  /** The connection is lost, and the engine still waits for the server. Operations that were not sent go on. */
+  /** Operations that were not sent go on: the engine still waits for a lost server, or only a write was refused. */
   readonly isTransient: boolean
 }
 

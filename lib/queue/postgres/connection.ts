@@ -141,7 +141,12 @@ export function isRefusedByPooler(error: unknown): boolean {
 
 /** Whether a read-only server has refused a statement. The statement has then written nothing. */
 export function isReadOnlyRefusal(error: unknown): boolean {
-  return codeOf(error) === '25006'
+  return codeOf(error instanceof TelepathineError ? error.cause : error) === '25006'
+}
+
+/** A read-only server refuses a whole statement for one write in it. A read in that statement then goes on `alone`. */
+export function orIfReadOnly<T>(shared: Promise<T>, alone: () => Promise<T>): Promise<T> {
+  return shared.catch((error: unknown) => (isReadOnlyRefusal(error) ? alone() : Promise.reject(error)))
 }
 
 /** The error of a failed statement. A host with several addresses fails with an error for each, and no message. */

@@ -38,6 +38,18 @@ export class Lookups {
     return (await this.#read([token]))[0]
   }
 
+  /** The outcomes of the first jobs, as many as fit into a statement. */
+  async outcomes(tokens: readonly string[]): Promise<(Uint8Array | undefined)[]> {
+    const query = `select json_build_array(outcome) from (
+        select at, outcome,
+          sum(length(outcome)) over (order by at rows unbounded preceding exclude current row) as earlier
+        from ${rowsOf(tokens)} with ordinality given(wanted, at)
+          left join lateral (select outcome from @.jobs where token = wanted limit 1) job on true) sized
+      where coalesce(earlier, 0) < ${bytesMax} order by at`
+    const rows = await selectJSON<[Hex | null]>(this.#functions, 'outcomes', query)
+    return rows.map(([outcome]) => (outcome === null ? undefined : bytesOf(outcome)))
+  }
+
   async newestDead(service: string, limit: number, from: string | undefined): Promise<JobPage> {
     const query = `select json_build_array(token, id::text, length(bytes) + length(outcome)) from @.jobs
       where state = 'dead' and service = ${literal(service)} and id < ${positionOf(from)[0]} order by id desc`
@@ -78,7 +90,7 @@ export class Lookups {
           outcome) from @.jobs where token = wanted),
         (select json_build_array(token, case when due is null and predecessors is null then 'ready' else 'delayed' end,
           service, 0, coalesce(due, 0), bytes, null) from @.inbox where token = wanted limit 1))
-      from json_array_elements_text(convert_from(${literal(JSON.stringify(tokens))}, 'utf8')::json) wanted`
+      from ${rowsOf(tokens)} wanted`
     const rows = await selectJSON<FoundRow | null>(this.#functions, 'find', query)
     return rows.filter((row) => row !== null).map((row) => this.#jobOf(row))
   }
@@ -95,6 +107,10 @@ export class Lookups {
       ...(state === 'finished' && { finishedAt: due - this.#keepMs }),
     }
   }
+}
+
+function rowsOf(tokens: readonly string[]): string {
+  return `json_array_elements_text(convert_from(${literal(JSON.stringify(tokens))}, 'utf8')::json)`
 }
 
 /** The numbers of a page's `next`. The first page begins above all. */

@@ -1,6 +1,8 @@
 import type { OutcomeListener } from '../engine.js'
 import { unsent } from '../failures.js'
-import { type Call, Calls } from './calls.js'
+import { batched, type Call, Calls } from './calls.js'
+import { isReadOnlyRefusal, orIfReadOnly } from './connection.js'
+import type { Lookups } from './lookups.js'
 import type { StepPart, Steps } from './steps.js'
 import { bytesOf, type Hex, type StepArguments, type StepEvents } from './wire.js'
 
@@ -15,9 +17,14 @@ export class Outcomes implements StepPart {
   readonly #unread = new Set<string>()
   readonly #reads = new Calls<string, Uint8Array | undefined>()
   #sent: readonly Call<string, Uint8Array | undefined>[] = []
+  /** Reads without a step, as a read-only server refuses each step. */
+  readonly #readAlone: (token: string) => Promise<Uint8Array | undefined>
+  #hasSentWatches = false
+  #isWatchingAlone = false
 
-  constructor(steps: Steps) {
+  constructor(steps: Steps, select: Lookups['outcomes']) {
     this.#steps = steps
+    this.#readAlone = batched(select)
   }
 
   get isDue(): boolean {
@@ -26,7 +33,7 @@ export class Outcomes implements StepPart {
 
   read(token: string): Promise<Uint8Array | undefined> {
     this.#steps.request()
-    return this.#reads.add(token)
+    return orIfReadOnly(this.#reads.add(token), () => this.#readAlone(token))
   }
 
   /** Returns a function that ends the watch. It reads nothing yet. */
@@ -58,6 +65,7 @@ export class Outcomes implements StepPart {
       this.#unread.delete(token)
       if (watched.add(token).size === readsMax) break
     }
+    this.#hasSentWatches = watched.size > 0
     args.reads = [...watched, ...sent.map(({ item }) => item)]
     return ({ outcome = [], settled = [] }) => {
       const found = new Map(outcome)
@@ -76,6 +84,19 @@ export class Outcomes implements StepPart {
 
   failed(error: unknown): void {
     this.#reads.fail(this.#sent, unsent(error))
+    if (isReadOnlyRefusal(error) && this.#hasSentWatches && !this.#isWatchingAlone) void this.#watchAlone()
+  }
+
+  /** Reads all watched jobs, as a replica still receives outcomes. After a failure, the next look tries again. */
+  async #watchAlone(): Promise<void> {
+    this.#isWatchingAlone = true
+    this.#unread.clear()
+    const reads = Array.from(this.#watches, async ([token, listeners]) => {
+      const outcome = await this.#readAlone(token)
+      if (outcome !== undefined) for (const listener of listeners) listener(outcome)
+    })
+    await Promise.allSettled(reads)
+    this.#isWatchingAlone = false
   }
 
   #report(token: string, outcome: Hex | null | undefined): void {

@@ -3,8 +3,9 @@ import { aliveTimers } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { EngineStores, Item, ItemRange } from '../engine.js'
-import { asRead } from '../failures.js'
+import { asRead, withFacts } from '../failures.js'
 import { batched } from './calls.js'
+import { isReadOnlyRefusal, orIfReadOnly } from './connection.js'
 import type { Functions } from './database.js'
 import { bytesOf, type Hex, type Installed, textOf, toHex } from './wire.js'
 
@@ -38,17 +39,20 @@ export function storesOf(functions: Functions, { schema, version, obstacle }: In
     const remedy = 'let its owner run the SQL that "telepathine sql" prints for this queue, and restart'
     throw new TelepathineError('ERR_QUEUE', `stores need an upgrade of the schema ${schema} (${obstacle}): ${remedy}`)
   }
-  const send = batched(async (requests: ItemRequest[]) => {
+  const use = async (requests: ItemRequest[]): Promise<ItemAnswer[]> => {
     requests.forEach((request, at) => (request.at = at))
     return (await call<ItemAnswer>('use_items', requests)).sort(([one], [other]) => one - other)
-  })
+  }
+  const [send, sendReads] = [batched(use), batched(use)]
   const page = async ({ store, prefix, from }: ItemRange, clears: boolean) => {
     const args = { store: toHex(store), prefix: toHex(prefix), from: toHex(from), clears }
     const [[next, keys] = [null, []]] = await call<[Hex | null, Hex[]]>('page_items', args)
     return { keys: keys.map(textOf), next: next === null ? undefined : textOf(next) }
   }
-  const get: EngineStores['get'] = async (store, key) =>
-    itemOf(await asRead(() => send({ store: toHex(store), key: toHex(key) }, key.length, store)))
+  const get: EngineStores['get'] = async (store, key) => {
+    const read = (by: typeof send) => by({ store: toHex(store), key: toHex(key) }, key.length, store)
+    return itemOf(await asRead(() => orIfReadOnly(read(send), () => read(sendReads))))
+  }
 
   const change: EngineStores['change'] = async (store, key, { value, revision, claim }) => {
     const expires = value?.expiresAt === Infinity ? undefined : value?.expiresAt
@@ -56,7 +60,7 @@ export function storesOf(functions: Functions, { schema, version, obstacle }: In
     const beganAt = Date.now()
     for (let since = claim; ; since = beganAt) {
       const bytes = key.length + (value?.bytes.length ?? 0)
-      const answer = await send({ ...request, is_change: true, claim: since }, bytes, store)
+      const answer = await send({ ...request, is_change: true, claim: since }, bytes, store).catch(failChange)
       if (answer[1] === 'done') return { isDone: true }
       const found = answer[1] === 'found' ? itemOf(answer) : await get(store, key)
       const isReserved = found !== undefined && found.revision === (revision ?? found.revision)
@@ -72,6 +76,11 @@ export function storesOf(functions: Functions, { schema, version, obstacle }: In
     keys: (range) => asRead(() => page(range, false)),
     clear: async (range) => (await page(range, true)).next,
   }
+}
+
+/** The operations behind a refused change go on, as a read-only server answers the reads among them. */
+function failChange(error: unknown): never {
+  throw isReadOnlyRefusal(error) ? withFacts(error, { isTransient: true }) : error
 }
 
 function itemOf([, , revision, expires, bytes]: ItemAnswer): Item | undefined {

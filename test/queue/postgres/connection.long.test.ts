@@ -7,7 +7,7 @@ import { fileMs } from '../../fixtures/limits.js'
 import { Relay } from '../../fixtures/relay.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
-import { earlier, success, TestSchema } from './fixtures/engines.js'
+import { earlier, job, success, TestSchema } from './fixtures/engines.js'
 
 t.setTimeout(fileMs)
 
@@ -97,6 +97,75 @@ t.test('a read-only server', { skip: noPostgres ?? false }, async (t) => {
       },
     )
   }
+
+  await t.test('answers each kind of read, also beside refused writes', async (t) => {
+    const role = await newRole()
+    const queue = await openQueue(role.url, { name: role.name })
+    const peer = await new Telepathine(0).start().ready()
+    const work = new Dispatcher(peer, { queue })
+    t.teardown(() => peer.stop({ grace: 0 }).then(() => queue.close()))
+    const store = queue.store<number>('s')
+    await store.set('k', 1)
+    work.serve('text', (length: number) => 'x'.repeat(length), { durable: true })
+    const [waiting, done, large] = [
+      await work.enqueue('j'),
+      await work.enqueue('text', 1),
+      await work.enqueue('text', 1e6),
+    ]
+    await errorOf(work.outcome(await work.enqueue('text', -1, { attempts: 1 })))
+    await work.outcome(large)
+    await work.schedule('tick', '0 3 1 1 *')
+    const reads: Record<string, () => Promise<unknown>> = {
+      get: () => store.get('k'),
+      'a burst of gets': () => Promise.all(Array.from({ length: 2_500 }, (_, at) => store.get(`k${at}`))),
+      keys: () => Promise.all([1, 2, 3].map(() => store.keys().next())),
+      outcome: () => work.outcome(done),
+      'a large outcome': async () => (await work.outcome<string>(large)).length,
+      peek: () => Promise.all([work.peek(done), work.peek(waiting)]),
+      has: () => work.has(waiting),
+      progress: () => work.progress(waiting),
+      job: () => work.job(waiting),
+      jobs: () => work.jobs('j'),
+      dead: () => work.dead('text'),
+      finished: () => work.finished('text'),
+      queues: () => work.queues(),
+      overview: async () => (await work.overview()).map((it) => [it.name, it.waiting, it.dead]),
+      schedules: () => work.schedules(),
+    }
+    const expected = new Map<string, unknown>()
+    for (const [name, read] of Object.entries(reads)) expected.set(name, await read())
+    await role.setReadOnly(true)
+    await untilRefused(() => store.set('k', 2))
+
+    for (const [name, read] of Object.entries(reads)) {
+      const other = queue.store('other')
+      const writes = [store.set('k', 2), other.set('k', 2), store.clear(), work.enqueue('j')].map(errorOf)
+      t.strictSame(await read().catch(String), expected.get(name), name)
+      t.match(await Promise.all(writes), [refusal, refusal, refusal, refusal])
+    }
+  })
+
+  await t.test(
+    'shows watchers the outcomes that a replica receives, also if they fill several statements',
+    async (t) => {
+      const role = await newRole()
+      const engine = await open({ connectionString: role.url }, { name: role.name, keepMs: 60_000 })
+      t.teardown(() => engine.close())
+      const sizes = new Map<string, number | undefined>()
+      for (const token of 'abcd') {
+        await engine.add(job(token))
+        await engine.watch(token, (outcome) => sizes.set(token, outcome?.length))
+      }
+      await role.setReadOnly(true)
+      await untilRefused(() => engine.add(job('e')))
+      await sql(
+        server.url,
+        `update telepathine_${role.name}.jobs set state = 'done', outcome = repeat('x', 600000)::bytea`,
+      )
+      await until(() => sizes.size === 4)
+      t.strictSame(new Set(sizes.values()), new Set([600_000]))
+    },
+  )
 
   await t.test('leaves no failed transaction open, on the schema of 1.2.0 with a strict isolation', async (t) => {
     const role = await newRole()
