@@ -27,6 +27,7 @@ export const gateFiles: readonly string[] = [
   'peer/stop-registry',
   'peer/departure',
   'cluster/sealed',
+  'queue/authorities',
   'peer/serving/server-clients',
   'peer/serving/fastify',
 ].map((name) => `test/${name}.long.test.ts`)

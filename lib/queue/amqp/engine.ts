@@ -23,6 +23,7 @@
 import type { ConsumeMessage } from 'amqplib'
 import { TelepathineError } from '../../common/errors.js'
 import { messageOf } from '../../common/thrown.js'
+import { whyUntrusted } from '../authorities.js'
 import { decodeDeadLetter, encodeDeadLetter } from '../dead-letter.js'
 import { isSuccess } from '../predecessors.js'
 import { browse, type BrowseOptions } from './browse.js'
@@ -81,7 +82,7 @@ export async function open(url: string, settings: EngineSettings, persistMs = pe
   } catch (cause) {
     await engine.close()
     address.username = address.password = ''
-    const message = `RabbitMQ at ${address.href} cannot be used: ${messageOf(cause)}`
+    const message = `RabbitMQ at ${address.href} cannot be used: ${whyUntrusted(cause) ?? messageOf(cause)}`
     throw new TelepathineError('ERR_QUEUE', message, { cause })
   }
 }

@@ -49,6 +49,7 @@ import { aliveTimers } from '../../common/async/timers.js'
 import { settledWithin } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import { messageOf } from '../../common/thrown.js'
+import { whyUntrusted } from '../authorities.js'
 import { decodeDeadLetter } from '../dead-letter.js'
 import type {
   AddResult,
@@ -120,8 +121,8 @@ export async function open(
     return engine
   } catch (cause) {
     await (engine ?? nc)?.close()
-    const where = withoutLogin(url)
-    throw new TelepathineError('ERR_QUEUE', `JetStream at ${where} cannot be used: ${messageOf(cause)}`, { cause })
+    const message = `JetStream at ${withoutLogin(url)} cannot be used: ${whyUntrusted(cause) ?? messageOf(cause)}`
+    throw new TelepathineError('ERR_QUEUE', message, { cause })
   }
 }
 

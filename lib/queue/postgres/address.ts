@@ -1,5 +1,6 @@
 /** Where a database is. This file does not load `pg`. */
 import { createRequire } from 'node:module'
+import type { ConnectionOptions } from 'node:tls'
 import { TelepathineError } from '../../common/errors.js'
 
 /** A `Pool` of `pg`. */
@@ -73,6 +74,13 @@ export function configOf(pool: DatabasePool): object | undefined {
     ...resolvedOptions.map((name) => [name, client[name]]),
     ...otherOptions.map((name) => [name, options[name]]),
   ])
+}
+
+/** Whether a pool verifies its server without the default certificate authorities. */
+export function hasOwnAuthorities(pool: DatabasePool): boolean {
+  const { Client } = pool as { readonly Client?: new (options: object) => { readonly ssl?: ConnectionOptions } }
+  const ssl = Client && new Client(pool.options).ssl
+  return Boolean(ssl?.ca ?? ssl?.secureContext)
 }
 
 /** The module `pg`, as far as this thread needs it. */

@@ -5,7 +5,9 @@ import { within } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
 import { delayMsMax } from '../../common/time/clock.js'
+import { whyUntrusted } from '../authorities.js'
 import { unsent } from '../failures.js'
+import { hasOwnAuthorities } from './address.js'
 import { watchStandby } from './standby.js'
 
 /** Time limit of a statement. It also limits opening a connection, unless the pool sets its own limit. */
@@ -47,6 +49,10 @@ export class Connection {
     })
     // The pool's own timeout may fire first. Its message names no duration, so the error below replaces it.
     const connection = await within(aliveTimers, limitMs, opening).catch((error: unknown) => {
+      const why = whyUntrusted(error)
+      if (why !== undefined && !hasOwnAuthorities(pool)) {
+        throw new TelepathineError('ERR_QUEUE', `PostgreSQL: ${why}`, { cause: error })
+      }
       if (!/connection timeout|when trying to connect|timeout expired/.test(messageOf(error))) throw error
     })
     if (connection !== undefined) return connection

@@ -1,7 +1,7 @@
 /** Node.js keeps these settings for each thread, and gives a new thread those of the command line. */
 import * as dns from 'node:dns'
 import * as net from 'node:net'
-import * as tls from 'node:tls'
+import { authorityStore } from '../authorities.js'
 
 export interface NetworkDefaults {
   readonly authorities: readonly string[] | undefined
@@ -9,12 +9,6 @@ export interface NetworkDefaults {
   /** Whether a connection tries the addresses of both families, and how long it tries each. */
   readonly triesFamilies: boolean | undefined
   readonly familyMs: number | undefined
-}
-
-/** Node.js has these since 22.19 and 24.5. */
-const authorityStore = tls as {
-  readonly getCACertificates?: () => string[]
-  readonly setDefaultCACertificates?: (certificates: readonly string[]) => void
 }
 
 /** The settings of this thread. A setting is undefined if the runtime lacks it. */
