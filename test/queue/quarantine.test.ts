@@ -86,6 +86,7 @@ t.test('quarantined jobs of all names begin one at a time, with one warning', as
     [3, 0, 1, 2].map((input, at) => [input, 100 * at]),
   )
   t.equal(warnings.filter((text) => text.includes('lost their worker twice')).length, 1)
+  t.match(warnings.join(), /one a minute.*deploy without a handler for SIGTERM.*peer\.stop\(\{ grace \}\)/)
 })
 
 t.test('the next quarantined job begins after a minute', async (t) => {

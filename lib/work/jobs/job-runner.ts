@@ -75,8 +75,12 @@ export class JobRunner {
     reporter.report({
       code: 'ERR_PEER_LOST',
       subject: 'quarantined jobs',
-      cause: `jobs that have lost their worker twice, such as ${example}, begin one at a time in each process`,
-      remedy: 'find out why workers crash; a job that causes it becomes a dead letter',
+      cause:
+        `jobs that have lost their worker twice, such as ${example}, begin one at a time in each process, ` +
+        'and long ones at one a minute',
+      remedy:
+        'a deploy without a handler for SIGTERM counts as a crash, so await peer.stop({ grace }) on that signal. ' +
+        'Otherwise find out why workers crash; a job that causes it becomes a dead letter',
     })
   }
 
