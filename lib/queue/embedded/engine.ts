@@ -10,6 +10,7 @@
  * - `record-table.ts` has the schedules, and `value-table.ts` the values
  * - `item-table.ts` has the items of stores, and `local-stores.ts` the access of this process to them
  */
+import { sleep } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
@@ -46,6 +47,7 @@ import { LocalLocks } from './local-locks.js'
 import { LocalStores } from './local-stores.js'
 import { LockTable } from './lock-table.js'
 import { lookLine, type NeighboursListener } from './notices.js'
+import { recheckMs } from '../predecessors.js'
 import { RecordTable } from './record-table.js'
 import { limitsName, pausesName, storeRule } from '../rules.js'
 import type { Table } from './table.js'
@@ -283,6 +285,9 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     const readiness = await this.#writer.write((jobStore, now) => jobStore.readiness(held, after, now))
     if (readiness !== 'waits') return readiness
     await this.#consumers.refund(delivery)
+    // A process whose clock is past the job's expiry ends each delay at once, so only the holder can space the looks.
+    const { clock } = this.#host
+    if (this.#read(() => this.#jobStore.isEarly(held.token, clock.wall()))) await sleep(clock, recheckMs(0))
     await this.#consumers.settle(delivery, (_, jobStore, now) => void jobStore.defer(held, now))
     return readiness
   }

@@ -409,6 +409,12 @@ export class EmbeddedJobStore {
     return wait !== undefined && this.#waits.isFree(token, wait)
   }
 
+  /** Whether a held job with an expiry has become ready before the next look at its predecessors was due. */
+  isEarly(token: string, now: number): boolean {
+    const wait = this.#waits.get(token, this.#job(token)?.[2] ?? 0)
+    return wait !== undefined && wait.expiresAt < successorExpiry && now < wait.due
+  }
+
   /** Looks at the predecessors of a held job. `waits` if it is not held any more. */
   readiness(held: HeldJob, after: Predecessors, now: number): Readiness {
     const { token } = held

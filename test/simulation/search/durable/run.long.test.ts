@@ -7,3 +7,8 @@ t.test('fixed seeds of durable work break no rule', async (t) => {
   t.match(output, /^faults: .*\bcrash [1-9].*\nchecks: .*\bdedupe [1-9].*\blimit [1-9].*\bpause [1-9]/m)
   t.match(output, /^checks: .*\bbystander [1-9].*\bquarantine [1-9]/m)
 })
+
+t.test('a seed ends whose clocks disagree about the expiry of a waiting job', async (t) => {
+  const { code, output } = await search(t, '--durable', '--seed', '1798708110')
+  t.equal(code, 0, output)
+})
