@@ -244,7 +244,9 @@ export class Trash implements Keeper {
   /** Infinity if the file system does not report it. */
   async #freeBytes(): Promise<number> {
     const stats = await statfs(dirname(this.#owner.journal)).catch(() => undefined)
-    return stats && stats.blocks > 0 ? stats.bavail * stats.bsize : Infinity
+    if (!stats?.blocks) return Infinity
+    // Blocks are counted in `frsize`, which older versions of Node.js lack. On virtiofs, `bsize` is far larger.
+    return stats.bavail * ((stats as { frsize?: number }).frsize || stats.bsize)
   }
 
   async #dropDownTo(bytes: number, copies: Iterable<TrashedFile>): Promise<void> {

@@ -1,6 +1,7 @@
-import { linkSync, readdirSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { linkSync, promises, readdirSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
-import { useFakeTimers } from 'sinon'
+import { stub, useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { textOf } from '../../lib/common/warnings.js'
 import { Folder } from '../../lib/files/folder.js'
@@ -74,6 +75,18 @@ t.test('older versions go before last copies, and a file above the bound displac
   t.strictSame(await trashed(state), ['a=1', 'busy=4', 'c=1'])
   t.equal(readdirSync(top()).length, 3, 'no empty folder stays')
 })
+
+for (const units of [{ bsize: 2 ** 20, frsize: 4_096 }, { bsize: 4_096, frsize: 0 }, { bsize: 4_096 }]) {
+  t.test(`free space bounds the trash on a disk that reports ${JSON.stringify(units)}`, async (t) => {
+    const { write, state } = await fixture(t)
+    const disk = { type: 0, blocks: 1_000, bfree: 2, bavail: 2, files: 0, ffree: 0, ...units }
+    const statfs = stub(promises, 'statfs').resolves(disk)
+    syncBuiltinESMExports()
+    t.teardown(() => (statfs.restore(), syncBuiltinESMExports()))
+    await write('x', '1', '2', '3', '4', '5', '6')
+    t.strictSame(await trashed(state), ['x=3', 'x=4', 'x=5'], 'two free blocks, and that of the replaced file')
+  })
+}
 
 t.test('copies expire without a further change, and other files stay', async (t) => {
   const clock = useFakeTimers({
