@@ -135,7 +135,7 @@ t.test('all peers hear of a refused archive with links or outside paths', async 
   )
   const held = await readdir(join(a.folder, 'data'), { recursive: true })
   t.strictSame(
-    held.filter((path) => /^hosts\/.+\/(?!live$)/.test(path)),
+    held.filter((path) => /^hosts\/.+\//.test(path)),
     [],
   )
   t.equal(a.host.versions('zoo').length, 0)

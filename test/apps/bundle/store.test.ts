@@ -1,8 +1,10 @@
-import { mkdir, readdir, readFile, utimes, writeFile } from 'node:fs/promises'
+import { cp, mkdir, readdir, readFile, utimes, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { type SignedManifest, ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
 import { type StoredVersion, Store } from '../../../lib/apps/bundle/store.js'
+import { until } from '../../fixtures/until.js'
 import { tempFolder } from '../fixtures/archive.js'
 import { signedApp } from '../fixtures/hosts.js'
 import { deployKeys } from '../fixtures/keys.js'
@@ -17,7 +19,7 @@ async function storeIn(folder: string, runs: (sha256: string) => boolean = () =>
 }
 
 async function unfinishedIn(folder: string): Promise<string[]> {
-  return (await readdir(folder, { recursive: true })).filter((path) => /^hosts\/.+\/(?!live$)/.test(path))
+  return (await readdir(folder, { recursive: true })).filter((path) => /^hosts\/.+\//.test(path))
 }
 
 const app = (t: Test, version: number, text = `// ${version}`) =>
@@ -145,6 +147,35 @@ t.test('a version stays while another host runs it', async (t) => {
   await slow.close()
   await storeIn(folder)
   await t.rejects(readdir(tree), { code: 'ENOENT' })
+})
+
+t.test('a copy of a store in use opens', async (t) => {
+  const [folder, copy] = [await tempFolder(t), await tempFolder(t)]
+  const store = await storeIn(folder)
+  const kept = await received(store, await app(t, 1))
+  await store.unpacked(kept.manifest)
+  await store.keep(kept)
+  await cp(folder, copy, { recursive: true })
+  t.strictSame((await storeIn(copy)).all, [kept])
+})
+
+t.test('a host that was taken for ended claims its versions again, until it closes', async (t) => {
+  const [folder, deployed] = [await tempFolder(t), await app(t, 1)]
+  const clock = useFakeTimers({ now: Date.now(), toFake: ['Date', 'setTimeout', 'clearTimeout'] })
+  t.teardown(() => clock.restore())
+  const claims = (): Promise<string[]> => readdir(join(folder, 'manifests', '.claims'))
+  const store = await storeIn(folder)
+  await store.keep(await received(store, deployed))
+  clock.setSystemTime(clock.now + 25 * 3_600_000)
+  await (await storeIn(folder)).close()
+  t.strictSame(await claims(), [])
+  clock.tick(600_000)
+  await until(async () => (await claims()).length > 0)
+  await (await storeIn(folder)).close()
+  t.equal((await claims()).length, 1)
+  clock.tick(600_000)
+  await store.close()
+  t.strictSame([await claims(), await readdir(join(folder, 'hosts')), clock.countTimers()], [[], [], 0])
 })
 
 t.test('an archive that does not match its manifest leaves no files', async (t) => {

@@ -1,63 +1,127 @@
-import { spawn, spawnSync } from 'node:child_process'
-import { once } from 'node:events'
-import { readdir, readFile } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
+import { cp, readdir, readFile, rename, stat, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
+import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
 import { Store } from '../../../lib/apps/bundle/store.js'
 import { fileMs } from '../../fixtures/limits.js'
-import { releasedModule, releases } from '../../fixtures/release.js'
-import { scriptFile, top, transpiled } from '../../fixtures/script.js'
+import { releasedModule, releasedPackage, releases } from '../../fixtures/release.js'
+import { Script, scriptFile, top } from '../../fixtures/script.js'
+import { until } from '../../fixtures/until.js'
 import { tempFolder } from '../fixtures/archive.js'
 import { signedApp } from '../fixtures/hosts.js'
 import { deployKeys } from '../fixtures/keys.js'
 
 t.setTimeout(fileMs)
 
-const container = ['--pid', '--net', '--fork']
-const skip = spawnSync('unshare', [...container, 'true']).status !== 0 && 'needs namespaces'
+const keys = deployKeys()
+const trust = new ManifestVerifier([keys.publicKey], 'telepathine')
+const withSockets = releases.find(({ version }) => version === '1.5.0')!.commit
+const sources = {
+  ours: `${top}/lib/apps/bundle/tenancy.ts`,
+  released: `${await releasedPackage(withSockets)}/dist/lib/apps/bundle/tenancy.js`,
+}
+const onLinux = { skip: process.platform !== 'linux' }
 
-/** Starts a host with process id 1, which sweeps the store and begins a file. The result ends it abruptly. */
-async function hostInContainer(t: Test, store: string): Promise<() => Promise<unknown>> {
+/** Starts a process that claims an archive and begins a file. `held` says whether each of the two exists. */
+async function hostIn(t: Test, store: string, source: string) {
+  await sweep(store)
   const file = await scriptFile(
     t,
     `import { writeFileSync } from 'node:fs'
-    import { Tenancy } from '${top}/lib/apps/bundle/tenancy.ts'
+    import { Tenancy } from '${source}'
     const tenancy = new Tenancy(process.argv[2])
-    await tenancy.sweep()
-    writeFileSync((await tenancy.aside()).path, 'half')
-    console.log('begun')
-    process.stdin.on('end', () => process.reallyExit(1)).resume()`,
+    await tenancy.claim('abc')
+    writeFileSync(process.argv[2] + '/archives/abc.tgz', 'whole')
+    const { path } = await tenancy.aside()
+    writeFileSync(path, 'half')
+    console.log(path)
+    process.stdin.resume()`,
   )
-  const command = [...container, process.execPath, ...transpiled, file, store]
-  const child = spawn('unshare', command, { cwd: top, stdio: ['pipe', 'pipe', 'inherit'] })
-  const exited = once(child, 'exit')
-  const kill = (): Promise<unknown> => (child.stdin.end(), exited)
-  t.teardown(kill)
-  await once(child.stdout, 'data')
-  return kill
+  const script = new Script(t, file, [store])
+  await script.prints((lines) => lines.length > 0)
+  const unfinished = script.lines[0]!
+  return {
+    folder: join(unfinished, '..'),
+    held: () => [join(store, 'archives/abc.tgz'), unfinished].map(existsSync),
+    kill: () => (script.child.kill('SIGKILL'), script.ended),
+  }
 }
 
+async function sweep(folder: string, Starting = Store): Promise<void> {
+  const store = new Starting(folder, trust, () => false)
+  await store.open()
+  await store.close()
+}
+
+function age(folder: string, hours: number): Promise<void> {
+  const time = new Date(Date.now() - hours * 3_600_000)
+  return utimes(folder, time, time)
+}
+
+t.test('the files of a killed host are removed after a day', async (t) => {
+  const store = await tempFolder(t)
+  const { folder, held, kill } = await hostIn(t, store, sources.ours)
+  await kill()
+  await age(folder, 23)
+  await sweep(store)
+  t.strictSame(held(), [true, true])
+  await age(folder, 25)
+  await sweep(store)
+  t.strictSame(held(), [false, false])
+})
+
 for (const name of ['short', 'long'.repeat(40)]) {
-  const title = `a host removes the files of an ended container only, in a folder name of ${name.length} characters`
-  t.test(title, { skip }, async (t) => {
+  const where = `in a folder name of ${name.length} characters`
+
+  t.test(`an idle host of release 1.5.0 keeps its files while it runs, ${where}`, onLinux, async (t) => {
     const store = join(await tempFolder(t), name)
-    const hosts = (): Promise<string[]> => readdir(join(store, 'hosts'))
-    const kill = await hostInContainer(t, store)
-    const [first] = await hosts()
-    await hostInContainer(t, store)
-    t.equal((await hosts()).length, 2)
+    const { folder, held, kill } = await hostIn(t, store, sources.released)
+    await age(folder, 25)
+    await sweep(store)
+    t.strictSame([...held(), existsSync(join(folder, 'live'))], [true, true, true])
     await kill()
-    await hostInContainer(t, store)
-    t.strictSame([(await hosts()).length, (await hosts()).includes(first ?? '')], [2, false])
+    await sweep(store)
+    t.strictSame(held(), [false, false])
+  })
+
+  t.test(`a start removes the socket that release 1.5.0 left before a reboot, ${where}`, onLinux, async (t) => {
+    const store = join(await tempFolder(t), name)
+    const { folder, kill } = await hostIn(t, store, sources.released)
+    await kill()
+    // The name begins with a hash of the boot's id.
+    await rename(folder, join(store, 'hosts', '00000000-000000000000'))
+    await sweep(store)
+    await t.resolves(cp(store, await tempFolder(t), { recursive: true }))
   })
 }
+
+t.test('an idle host keeps its files when ours or one of release 1.5.0 starts days later', async (t) => {
+  const released = await releasedModule<{ Store: typeof Store }>(withSockets, 'apps', 'store.js')
+  const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)
+  const folder = await tempFolder(t)
+  const clock = useFakeTimers({ now: Date.now(), toFake: ['Date', 'setTimeout', 'clearTimeout'] })
+  t.teardown(() => clock.restore())
+  const store = new Store(folder, trust, () => true)
+  const { manifest } = store.verify(signed)
+  await using receiver = await store.receive(manifest)
+  await receiver.write(archive)
+  await receiver.finish()
+  const [id = ''] = await readdir(join(folder, 'hosts'))
+  for (const Starting of [released.Store, Store]) {
+    clock.setSystemTime(clock.now + 48 * 3_600_000)
+    clock.tick(600_000)
+    await until(async () => (await stat(join(folder, 'hosts', id))).mtimeMs > clock.now - 600_000)
+    await sweep(folder, Starting)
+    t.ok(await store.has(manifest.sha256))
+  }
+  await store.close()
+})
 
 t.test('a host of release 1.4.0 and ours each start while the other stores a deploy', async (t) => {
   const { commit } = releases.find(({ version }) => version === '1.4.0')!
   const released = await releasedModule<{ Store: typeof Store }>(commit, 'apps', 'store.js')
-  const keys = deployKeys()
-  const trust = new ManifestVerifier([keys.publicKey], 'telepathine')
   const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)
   const check = async (Storing: typeof Store, Starting: typeof Store, startsAgain: boolean): Promise<void> => {
     const folder = await tempFolder(t)
