@@ -87,7 +87,7 @@ export interface Transport {
   unsent?(to: string, via: 'datagram' | 'stream'): (() => boolean) | undefined
   /**
    * The process exits: writes the queued frames to the open connections now. `backlog` is then 0 for each peer whose
-   * frames the system has taken. The `readers` are awaited for a moment, and must have read their frames too.
+   * frames the system has taken. Among the `readers`, it is 0 only for the first that reads them within a moment.
    *
    * @internal
    */

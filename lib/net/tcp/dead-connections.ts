@@ -8,6 +8,7 @@ import ipaddr from 'ipaddr.js'
 const retransmitsMax = 3
 const tableFiles = ['/proc/self/net/tcp', '/proc/self/net/tcp6']
 const established = '01'
+const closeWait = '08'
 
 /** The state of the bytes written to a connection, as the system reports it. */
 export interface Unacknowledged {
@@ -50,15 +51,26 @@ export async function readUnacknowledged(): Promise<(socket: Socket) => Unacknow
   }
 }
 
-/** Finds, without the event loop, the connections that the remote end has not closed. Outside Linux it finds none. */
-export function readEstablished(): (socket: Socket) => boolean {
+/**
+ * `closed`: the remote end has acknowledged all bytes, and has ended its stream. A process that ends with unread bytes
+ * leaves the connection `broken`.
+ */
+type TcpState = 'open' | 'closed' | 'broken'
+
+/** Reads the state of all connections without the event loop. Undefined if the system lists none, as outside Linux. */
+export function readStates(): ((socket: Socket) => TcpState) | undefined {
   let table = ''
   try {
     for (const file of tableFiles) table += readFileSync(file, 'latin1')
   } catch {
     // The system has no such table, or none for IPv6.
   }
-  return (socket) => rowOf(socket, table)[2] === established
+  if (!/^ *\d+:/m.test(table)) return undefined
+  return (socket) => {
+    const [, , state, queues = ''] = rowOf(socket, table)
+    if (state === established) return 'open'
+    return state === closeWait && parseInt(queues, 16) === 0 ? 'closed' : 'broken'
+  }
 }
 
 /** A busy server has tens of thousands of lines, so only the wanted ones are parsed. */

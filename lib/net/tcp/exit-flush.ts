@@ -1,7 +1,7 @@
 /** Writes queued frames while the process exits, when no callback runs any more. */
 import type { Socket } from 'node:net'
 import { sleepSync } from '../../common/async/sleep-sync.js'
-import { readEstablished } from './dead-connections.js'
+import { readStates } from './dead-connections.js'
 import { endOfStream } from './frame.js'
 import type { PeerConnection, PeerLink } from './link.js'
 
@@ -16,21 +16,24 @@ interface TcpHandle {
   readonly writeQueueSize: number
 }
 
-/** Afterwards, a link has a backlog if the system has not taken its frames, or if a reader has not read them. */
+/** Afterwards, a link has a backlog if the system has not taken its frames, or if a reader may not have read them. */
 export function flushAtExit(links: Iterable<PeerLink>, readers: readonly string[]): void {
+  const stateOf = readers.length > 0 ? readStates() : undefined
   const awaited: PeerConnection[] = []
   for (const { name, connection, queue } of links) {
     // TLS begins no write before the callback of the last one.
     if (connection === undefined || connection.finished || connection.socket.writableLength > 0) continue
     const buffers: Uint8Array[] = []
     for (let batch = queue.take(); batch !== undefined; batch = queue.take()) buffers.push(...batch.buffers)
-    const isAwaited = readers.includes(name)
+    const isAwaited = stateOf !== undefined && readers.includes(name)
     const last = Buffer.concat(isAwaited ? [...buffers, endOfStream] : buffers)
     const isTaken = last.length === 0 || write(connection.socket, last)
     connection.unsentBytes = isTaken && !isAwaited ? 0 : last.length
-    if (isTaken && isAwaited) awaited.push(connection)
+    // A close from before this write does not show that the peer has read it.
+    if (isTaken && isAwaited && stateOf(connection.socket) === 'open') awaited.push(connection)
   }
-  awaitCloses(awaited)
+  const reader = awaited.length > 0 ? awaitReader(awaited) : undefined
+  if (reader !== undefined) reader.unsentBytes = 0
 }
 
 /** Returns whether the system has taken all bytes. */
@@ -45,17 +48,18 @@ function write(socket: Socket, bytes: Uint8Array): boolean {
 
 /**
  * After the exit, any message from the peer resets the connection, and both systems drop what the peer has not read.
- * The peer closes the connection when it has read the end of the stream.
+ * The peer closes the connection when it has read the end of the stream. One reader is enough, as gossip goes on
+ * from there.
  */
-function awaitCloses(connections: readonly PeerConnection[]): void {
+function awaitReader(connections: readonly PeerConnection[]): PeerConnection | undefined {
   // The fake timers of a test would stop all other clocks, and this loop would never end.
   const now = (): number => process.uptime() * 1_000
   waitEndsAt ??= now() + waitMsMax
-  for (let waiting = connections; waiting.length > 0;) {
-    const isEstablished = readEstablished()
-    for (const connection of waiting) if (!isEstablished(connection.socket)) connection.unsentBytes = 0
-    waiting = waiting.filter(({ unsentBytes }) => unsentBytes > 0)
-    if (waiting.length === 0 || now() >= waitEndsAt) return
+  for (;;) {
+    const stateOf = readStates()
+    const states = connections.map(({ socket }) => stateOf?.(socket))
+    if (states.includes('closed')) return connections[states.indexOf('closed')]
+    if (!states.includes('open') || now() >= waitEndsAt) return undefined
     sleepSync(pollMs)
   }
 }

@@ -107,15 +107,23 @@ for (const options of [{}, { network }]) {
   })
 }
 
-/** Runs a command whose only other peer is paused. */
-async function runBesidePaused(t: Test, options: TelepathineOptions, code: string) {
+/** A peer in a process of its own. */
+async function runSibling(t: Test, seeds: string[], options: TelepathineOptions, code: string) {
   const file = await scriptFile(
     t,
     `import { Telepathine } from '${sourceOf('telepathine')}'
-    console.log((await new Telepathine(0, [], ${JSON.stringify(options)}).start().joined()).name)`,
+    const peer = await new Telepathine(0, ${JSON.stringify(seeds)}, ${JSON.stringify(options)}).start().joined()
+    ${code}
+    console.log(peer.name)`,
   )
-  const server = new Script(t, file)
-  await until(() => server.lines.length > 0)
+  const sibling = new Script(t, file)
+  await until(() => sibling.lines.length > 0)
+  return sibling
+}
+
+/** Runs a command whose only other peer is paused. */
+async function runBesidePaused(t: Test, options: TelepathineOptions, code: string) {
+  const server = await runSibling(t, [], options, '')
   return runCommand(
     t,
     server.lines[0]!,
@@ -143,6 +151,39 @@ for (const [name, code] of Object.entries(unread)) {
   t.test(`an exit warns if a paused peer has not read ${name}`, onLinux, async (t) => {
     const { stderr } = await runBesidePaused(t, {}, code)
     t.match(stderr, /ERR_STOPPED.*exits before .* has sent all its writes/)
+  })
+}
+
+const settle = `peer.set('first', Buffer.alloc(5_000))
+  await new Promise((done) => portOf(peer).whenSpread(Infinity, done))
+  while (peer.livePeers().some((name) => portOf(peer).backlog(name) > 0)) await new Promise(setImmediate)`
+
+for (const options of [{}, { network }]) {
+  t.test(`an exit waits for one reader, not for a paused peer, with ${JSON.stringify(options)}`, onLinux, async (t) => {
+    const [server] = await servers(t, 1, options)
+    const paused = await runSibling(t, [server!.name], options, `peer.hear('e', () => console.log('heard'))`)
+    // The exit's second lasts 30 real ones, so a busy machine stays below it.
+    const code = `${settle}
+      process.kill(${paused.child.pid}, 'SIGSTOP')
+      process.uptime = () => performance.now() / 30_000
+      peer.say('e', Buffer.alloc(20_000))`
+    t.equal((await runCommand(t, server!.name, options, code)).stderr, '')
+    paused.child.kill('SIGCONT')
+    await until(() => paused.lines.includes('heard'))
+  })
+
+  t.test(`an exit warns if its only peer ends without reading, with ${JSON.stringify(options)}`, onLinux, async (t) => {
+    const { lines, child } = await runSibling(t, [], options, '')
+    // The exit first reads its clock when it has written everything.
+    const code = `${settle}
+      process.kill(${child.pid}, 'SIGSTOP')
+      process.uptime = () => {
+        process.kill(${child.pid}, 'SIGKILL')
+        return (process.uptime = () => 0)()
+      }
+      ${burst(20_000)}
+      process.exit(7)`
+    t.match((await runCommand(t, lines[0]!, options, code)).stderr, /exits before .* has sent all its writes/)
   })
 }
 
