@@ -18,7 +18,7 @@ import { Certificates } from './net/auth/certificates.js'
 import { SocketTransport } from './net/sockets.js'
 import type { Transport } from './net/transport.js'
 import { Agenda } from './peer/agenda.js'
-import { type Departure, reportUnshared } from './peer/departure.js'
+import type { Departure } from './peer/departure.js'
 import { Diagnosis } from './peer/diagnosis/diagnosis.js'
 import { Delivery } from './peer/events/delivery.js'
 import { EarlyEvents } from './peer/events/early-events.js'
@@ -30,6 +30,7 @@ import { warnIfOpen } from './peer/health/open-cluster.js'
 import { Problems } from './peer/health/problems.js'
 import { Rejections } from './peer/health/rejections.js'
 import { SeedRefusals } from './peer/health/seed-refusals.js'
+import { reportCancelledStart, reportUnshared } from './peer/health/unshared.js'
 import { PeerLifecycle, type LifecycleSteps, type Stoppable } from './peer/lifecycle.js'
 import type { Settings } from './peer/option-checks.js'
 import { PeerPort, type PeerActions } from './peer/port.js'
@@ -74,6 +75,8 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   /** HTTP server of this incarnation, with the option `http`. */
   #http: HTTPService | undefined
   #stopHearing: (() => void) | undefined
+  /** Whether a start has succeeded, and its incarnation has not closed yet. */
+  #hasRun = false
   #name: string
   readonly #pulse: Pulse
   #port: number
@@ -210,6 +213,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   }
 
   run(): void {
+    this.#hasRun = true
     this.reporter.started()
     this.agenda.start()
     this.peerPort.started()
@@ -219,7 +223,13 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   }
 
   cancelStart(): void {
+    const { gossip, host } = this
     this.peerPort.startCancelled()
+    const hasEvents = this.earlyEvents.names.some((name) => !gossip.isLayerKey(name))
+    // An incarnation that is still leaving hands over the writes, or reports them.
+    const hasWrites = !this.#hasRun && gossip.hasUnsharedWrites
+    // At the end of the stop, a `process.exit()` could come before Node.js prints the warning.
+    if ((hasEvents || hasWrites) && host.mayFindPeers(this.#name)) reportCancelledStart(this.#name, this.reporter)
   }
 
   drain(): void {
@@ -245,9 +255,10 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   async close(departure: Departure | undefined): Promise<void> {
     // HTTP answers with a refusal until the port is closed
     await this.#http?.close()
-    const unconfirmed = await this.host.stop(departure?.timeoutMs ?? 0, this.#name, () =>
-      reportUnshared(this.#name, this.reporter),
-    )
+    const unconfirmed = await this.host.stop(departure?.timeoutMs ?? 0, this.#name, () => {
+      if (this.#hasRun) reportUnshared(this.#name, this.reporter)
+    })
+    this.#hasRun = false
     departure?.ended(this.#name, unconfirmed, this.reporter)
     this.reporter.stopped()
     this.#stopHearing?.()

@@ -236,10 +236,7 @@ export class Host {
     const { gossip, transport, clock } = this.#parts
     // If a handler calls this, finish performing its batch of effects first.
     await Promise.resolve()
-    if (!this.#running) {
-      if (this.isUnshared(name)) unshared()
-      return []
-    }
+    if (!this.#running) return []
     this.#knownPeers = this.#peersToRejoin()
     // A peer that stops makes no look-up: the queue behind a seed function may be closed already.
     this.#lookups?.finish()
@@ -279,9 +276,18 @@ export class Host {
 
   /** Whether the last write has reached no peer, although the seeds name a peer other than `name`. */
   isUnshared(name: string): boolean {
-    const { gossip, transport } = this.#parts
-    const isOther = (seed: string): boolean => !this.#seeds.isOwn(seed, name) && transport.leadsHere?.(seed) !== true
-    return gossip.hasUnsharedWrites && (gossip.seedAddresses ?? this.#seeds.all()).some(isOther)
+    const { gossip } = this.#parts
+    return gossip.hasUnsharedWrites && this.#namesOther(gossip.seedAddresses ?? this.#seeds.all(), name)
+  }
+
+  /** Whether a start could find a peer other than `name`. Only the start reads a seed function or a snapshot. */
+  mayFindPeers(name: string): boolean {
+    if (this.#seeds.hasFunction || this.#snapshot !== undefined) return true
+    return this.#namesOther([...this.#seeds.all(), ...this.#knownPeers], name)
+  }
+
+  #namesOther(seeds: readonly string[], name: string): boolean {
+    return seeds.some((seed) => !this.#seeds.isOwn(seed, name) && this.#parts.transport.leadsHere?.(seed) !== true)
   }
 
   /**

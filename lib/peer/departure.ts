@@ -156,10 +156,3 @@ export class Departure {
     if (this.#error !== undefined) throw this.#error
   }
 }
-
-/** A peer has stopped with the only copy of its last writes, although its seeds name another peer. */
-export function reportUnshared(name: string, reporter: Reporter): void {
-  const cause = `${name} has stopped, and its last writes reached no peer`
-  const remedy = 'check that a seed runs and accepts this peer'
-  reporter.report({ code: 'ERR_STOPPED', subject: 'stop', cause, remedy, lost: 'writes' })
-}

@@ -25,6 +25,10 @@ export class EarlyEvents {
     return this.#events.length === 0
   }
 
+  get names(): string[] {
+    return this.#events.map(({ name }) => name)
+  }
+
   /** @throws TelepathineError `ERR_OVERLOAD` when all together are too large */
   add(event: Omit<EarlyEvent, 'data'>, bytes: BorrowedBytes): void {
     const size = this.#bytes + bytes.length

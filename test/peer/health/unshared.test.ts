@@ -1,0 +1,89 @@
+import t from 'tap'
+import type { Telepathine } from '../../../lib/index.js'
+import { portOf } from '../../../lib/peer/port.js'
+import { pubsub } from '../../../lib/pubsub/pubsub.js'
+import { warningsOf } from '../../fixtures/warnings.js'
+import { World } from '../../fixtures/world.js'
+
+const writes: Record<string, (peer: Telepathine) => unknown> = {
+  'an event': (peer) => peer.say('event'),
+  'a published message': (peer) => pubsub(peer).publish('event'),
+  'a key': (peer) => peer.set('key', 1),
+  'an entry of a map': (peer) => peer.map('map').set('key', 1),
+  'a count': (peer) => peer.counter('counter').add(1),
+}
+const writeAll = (peer: Telepathine): unknown => Object.values(writes).map((write) => write(peer))
+const advice = 'await peer.ready() before stop()'
+
+/** The remedies of all warnings of a stop, also of late ones. */
+async function remediesOfStop(world: World, peer: Telepathine): Promise<unknown[]> {
+  const warnings = await warningsOf(() => world.settle(peer.stop()).then(() => world.run(6_000)))
+  return warnings.map((warning) => warning.split('; ')[1])
+}
+
+for (const [kind, write] of Object.entries(writes)) {
+  for (const seeds of ['list', 'function']) {
+    t.test(`a stop warns of ${kind} before ready(), and delivers it afterwards, with a seed ${seeds}`, async (t) => {
+      const world = new World()
+      const servers = await world.cluster(2)
+      let arrivals = 0
+      for (const server of servers) {
+        server.hear('event', () => arrivals++)
+        server.on('set', () => arrivals++)
+        server.map('map').on('change', () => arrivals++)
+        server.counter('counter').on('change', () => arrivals++)
+      }
+      const names = [servers[0]!.name]
+      for (const isReady of [false, true]) {
+        const peer = world.peer(0, seeds === 'list' ? names : () => names).start()
+        if (isReady) await world.settle(peer.ready())
+        write(peer)
+        t.strictSame([await remediesOfStop(world, peer), arrivals], isReady ? [[], 2] : [[advice], 0])
+      }
+      await world.stop()
+    })
+  }
+}
+
+t.test('a cancelled restart warns once of all kinds, and the next start delivers them', async (t) => {
+  const world = new World()
+  const [peer, other] = (await world.cluster(2)) as [Telepathine, Telepathine]
+  let heard = 0
+  other.hear('event', () => heard++)
+  await world.settle(peer.stop())
+  writeAll(peer.start())
+  t.strictSame(await remediesOfStop(world, peer), [advice])
+  peer.start()
+  await world.until(() => heard === 2 && other.map('map').has('key'))
+  await world.stop()
+})
+
+t.test('a cancelled start is quiet without another peer, or without a write of the program', async (t) => {
+  const world = new World()
+  for (const seeds of [[], ['127.0.0.1:9000']]) {
+    const alone = world.peer(9000, seeds).start()
+    writeAll(alone)
+    t.strictSame(await remediesOfStop(world, alone), [])
+  }
+  const peer = world.peer(0, ['127.0.0.1:9000']).start()
+  portOf(peer).ownKeys('layer:')
+  peer.say('layer:event')
+  peer.set('layer:key', 1)
+  t.strictSame(await remediesOfStop(world, peer), [])
+})
+
+t.test('a cancelled restart is quiet about the writes that the stop before it delivers', async (t) => {
+  const world = new World()
+  const [, peer] = (await world.cluster(2)) as [Telepathine, Telepathine]
+  peer.set('key', 1)
+  void peer.stop()
+  t.strictSame(await remediesOfStop(world, peer.start()), [])
+  await world.stop()
+})
+
+t.test('a peer that has run blames its absent seed', async (t) => {
+  const world = new World()
+  const peer = await world.settle(world.peer(0, ['127.0.0.1:9000']).start().ready())
+  peer.say('event')
+  t.strictSame(await remediesOfStop(world, peer), ['check that a seed runs and accepts this peer'])
+})
