@@ -1,5 +1,4 @@
-import { inspect } from 'node:util'
-import { withoutFrames, withoutInspectedStacks, withoutStacks } from './without-stacks.js'
+import { inspected, withoutStacks } from './without-stacks.js'
 
 /** An error as it is sent and stored. */
 export interface ErrorRecord {
@@ -32,7 +31,7 @@ const causeTextMax = 1_024
 /** Most errors in one record, itself included. */
 const errorsMax = 16
 
-/** Records any thrown value. Without `withStack`, no text or data of the record has a stack trace. Never throws. */
+/** Records any thrown value. Without `withStack`, it leaves out each `stack`, but changes no text. Never throws. */
 export function recordOf(thrown: unknown, withStack: boolean): ErrorRecord {
   // the errors above the current one, as causes may form a circle
   const path = new Set<unknown>()
@@ -140,19 +139,8 @@ function describe(value: unknown, withStack: boolean): string {
   try {
     const text = String(value)
     const isUninformative = typeof value === 'object' && text.startsWith('[object ')
-    if (!isUninformative) return withStack ? text : withoutFrames(text)
-    const inspected = inspect(value, inspection)
-    return withStack ? inspected : withoutInspectedStacks(inspected)
+    return isUninformative ? inspected(value, withStack) : text
   } catch {
     return 'a value that cannot be converted to text'
   }
 }
-
-const inspection = {
-  depth: 2,
-  maxArrayLength: 10,
-  maxStringLength: 200,
-  breakLength: Infinity,
-  compact: true,
-  customInspect: false,
-} as const

@@ -1,30 +1,24 @@
-/** Removes stack traces from what a handler has thrown, wherever they are in it. */
+/** Removes the `stack` of each error, or copy of one, from a thrown value. Other texts stay as they are. */
+import { inspect, types } from 'node:util'
 import { decodeValue, encodeValue, ownBytes } from '../../common/codec/values.js'
 
 /** The highest `maxPayloadBytes`. The sender of an error applies its own limit. */
 const dataBytesMax = 2 ** 30
 
-const place = String.raw`:\d+:\d+\)?(?:, <anonymous>:\d+:\d+\))*|:0x[\da-f]+\)?|\((?:<anonymous>|native|index \d+)\)`
-const frames = new RegExp(String.raw`\n {4,}at (?:<anonymous>(?![ :])|(?!\d).*?(?:${place}))`, 'g')
-/** `inspect` escapes the line breaks of a string, and may cut it inside a frame. */
-const quotedFrames = /\\n {4,}at (?:[^\\'"`]|\\[^n])*/g
-const foldedFrames = /\n {4,}\.\.\. \d+ lines matching cause stack trace \.\.\./g
-/** The path and the line of source that Node.js puts before the stack of an error in a script. */
-const sourceLines = /(?<!\S)\S+:\d+\n.*\n *\^+\n *\n */g
+const frame = /\n {4,}at (?:<anonymous>(?![ :])|(?!\d).*?(?::\d+:\d|:0x[\da-f]|\((?:<anonymous>|native|index \d+)\)))/
 
-/** A text without the lines of a stack trace. */
-export function withoutFrames(text: string): string {
-  return text.replace(frames, '')
-}
-
-/** The output of `inspect`, which prints the stack of each inner error. */
-export function withoutInspectedStacks(text: string): string {
-  return withoutFrames(text).replace(quotedFrames, '').replace(foldedFrames, '').replace(sourceLines, '')
-}
+const inspection = {
+  depth: 2,
+  maxArrayLength: 10,
+  maxStringLength: 200,
+  breakLength: Infinity,
+  compact: true,
+  customInspect: false,
+} as const
 
 /** The data of an error. Only its encoded form shows what would leave the process, as after a `toJSON`. */
 export function withoutStacks(data: unknown): unknown {
-  if (typeof data !== 'object' || data === null) return cleaned(data)
+  if (typeof data !== 'object' || data === null) return data
   let bytes: Uint8Array
   try {
     bytes = ownBytes(encodeValue(data, dataBytesMax))
@@ -42,20 +36,69 @@ export function withoutStacks(data: unknown): unknown {
 
 /** A decoded value is a tree of built-in types. */
 function cleaned(value: unknown): unknown {
-  if (typeof value === 'string') return withoutFrames(value)
   if (typeof value !== 'object' || value === null) return value
   if (Array.isArray(value)) return value.map(cleaned)
   if (value instanceof Set) return new Set([...value].map(cleaned))
   if (value instanceof Map) return new Map(cleanedEntries([...value]))
-  if (value instanceof Error) {
-    return Object.assign(value, { message: withoutFrames(value.message), cause: cleaned(value.cause) })
-  }
+  if (value instanceof Error) return Object.assign(value, { cause: cleaned(value.cause) })
   const isPlain = Object.prototype.toString.call(value) === '[object Object]'
   return isPlain ? Object.fromEntries(cleanedEntries(Object.entries(value))) : value
 }
 
 function cleanedEntries(entries: [unknown, unknown][]): [unknown, unknown][] {
-  const isStack = (key: unknown, item: unknown): boolean =>
-    key === 'stack' && typeof item === 'string' && withoutFrames(item) !== item
   return entries.filter(([key, item]) => !isStack(key, item)).map(([key, item]) => [cleaned(key), cleaned(item)])
+}
+
+/** A program's own field may be called `stack` too. */
+function isStack(key: unknown, item: unknown): boolean {
+  return key === 'stack' && typeof item === 'string' && frame.test(item)
+}
+
+/** Describes an object by its content. */
+export function inspected(value: unknown, withStack: boolean): string {
+  return inspect(withStack ? value : printable(value, 0), inspection)
+}
+
+/** The value, or a copy of the part that `inspect` shows, in which that finds no stack to print. */
+function printable(value: unknown, depth: number): unknown {
+  if (!isObject(value) || ArrayBuffer.isView(value)) return value
+  const isError = value instanceof Error || types.isNativeError(value)
+  if (depth > inspection.depth) return isError ? bareError(value) : value
+  const { maxArrayLength } = inspection
+  const inner = (item: unknown, at = 0): unknown => (at < maxArrayLength ? printable(item, depth + 1) : item)
+  if (Array.isArray(value)) return Object.assign(value.slice(0, maxArrayLength).map(inner), { length: value.length })
+  if (types.isSet(value)) return new Set([...value].map(inner))
+  if (types.isMap(value)) {
+    const entries = [...value].filter(([key, item]) => !isStack(key, item))
+    return new Map(entries.map(([key, item], at) => [inner(key, at), inner(item, at)]))
+  }
+  const copy = isError ? bareError(value) : (Object.create(Reflect.getPrototypeOf(value)) as object)
+  // Other objects stay if they can, as the copy of a date or a URL would be empty.
+  let needsCopy = isError || hasHiddenContent(value)
+  for (const key of Reflect.ownKeys(value)) {
+    const field = Reflect.getOwnPropertyDescriptor(value, key) ?? {}
+    if (!field.enumerable && !isError) continue
+    if (isError ? Object.hasOwn(copy, key) : isStack(key, field.value)) needsCopy = true
+    else {
+      const item = inner(field.value)
+      needsCopy ||= !Object.is(item, field.value)
+      Object.defineProperty(copy, key, 'value' in field ? { ...field, value: item } : field)
+    }
+  }
+  return needsCopy ? copy : value
+}
+
+function bareError({ name, message }: Error): Error {
+  const error = Object.defineProperty(new Error(message), 'name', { value: name })
+  return Object.assign(error, { stack: String(error) })
+}
+
+/** Whether `inspect` prints more of an object than its properties show. */
+function hasHiddenContent(value: object): boolean {
+  const { isPromise, isProxy, isMapIterator, isSetIterator } = types
+  return value instanceof WeakRef || [isPromise, isProxy, isMapIterator, isSetIterator].some((is) => is(value))
+}
+
+function isObject(value: unknown): value is object {
+  return Object(value) === value
 }

@@ -23,7 +23,7 @@ t.test('a thrown object that is no error is described by its content', (t) => {
   t.end()
 })
 
-t.test('no stack leaves the process, wherever it is in the thrown value', (t) => {
+t.test('the stack of an error stays in the process, wherever the error is in the thrown value', (t) => {
   const error = new Error('no funds')
   const copy = { message: error.message, stack: error.stack }
   class WithForm extends Error {
@@ -42,7 +42,8 @@ t.test('no stack leaves the process, wherever it is in the thrown value', (t) =>
     error,
     copy,
     circle,
-    text: error.stack,
+    dom: new DOMException('no funds'),
+    proxy: new Proxy(error, {}),
     form: new WithForm('no funds'),
     realm: caught('throw new Error("no funds")'),
     evaluated: caught('[0].map(() => eval("new Error(`no funds`)"))[0]'),
@@ -56,7 +57,9 @@ t.test('no stack leaves the process, wherever it is in the thrown value', (t) =>
     array: (inner) => [{ inner }],
     map: (inner) => new Map([[inner, inner]]),
     set: (inner) => new Set([inner]),
-    promise: (inner) => Promise.resolve(inner),
+    deep: (inner) => ({ text: 'no funds', a: { b: { inner, c: { inner } } } }),
+    long: (inner) => new Map(Array.from({ length: 12 }, (_, i) => [i, inner])),
+    hidden: (inner) => ({ text: 'no funds', promise: Promise.resolve(inner), iterator: new Set([inner]).values() }),
     cause: (inner) => new Error('outer', { cause: { inner } }),
     errors: (inner) => new AggregateError([{ inner }]),
     data: (inner) => Object.assign(new Error('outer'), { data: [new Error('inner', { cause: inner })] }),
@@ -75,7 +78,7 @@ t.test('no stack leaves the process, wherever it is in the thrown value', (t) =>
   )
   t.strictSame(wrong, [])
   // Versions of Node.js break the line in different places.
-  t.equal(sent({ error, status: 402 }).message.replaceAll(/\s+/g, ' '), '{ error: Error: no funds, status: 402 }')
+  t.equal(sent({ error, status: 402 }).message.replaceAll(/\s+/g, ' '), '{ error: [Error: no funds], status: 402 }')
   t.match(bytesOf({ error }, true), /error-record\.test/)
   t.end()
 })
@@ -85,6 +88,23 @@ t.test('data and texts that only resemble a stack arrive unchanged', (t) => {
   const data = { message, stack: 'plates', when: new Date(5), bytes: Buffer.from('x'), sizes: new Map([[1, 2]]) }
   const arrived = sent(Object.assign(new Error(message), { data }))
   t.strictSame([arrived.message, arrived.data], [message, data])
+  t.end()
+})
+
+t.test('texts with frames arrive as the handler wrote them', (t) => {
+  for (const text of ['booked twice\n    at gate 4, 10:30:00 UTC', 'Error: pasted\n    at total (/app/a.js:1:2)']) {
+    const data = { text, [text]: new Set([text]), list: [new Map([[text, text]])] }
+    const { stack } = new Error('copied')
+    const arrived = sent(Object.assign(new Error(text, { cause: text }), { code: text, data: { ...data, stack } }))
+    t.strictSame([arrived.message, arrived.code, (arrived.cause as Error).message], [text, text, text])
+    t.strictSame(arrived.data, data)
+    t.equal(sent(text).data, text)
+    const wrapped = sent({ error: new Error(text) })
+    t.equal((wrapped.data as { error: Error }).error.message, text)
+    t.match(wrapped.message, text.split('\n')[1])
+    const plain = { text, when: new Date(5), url: new URL('a:b'), list: Array.from({ length: 12 }, () => 1), Date }
+    t.equal(sent(plain).message, recordOf(plain, true).message)
+  }
   t.end()
 })
 
