@@ -184,7 +184,8 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
    * unconfirmed messages of Socket.IO servers, servents and mappers go out first. The peer runs until then.
    *
    * A further call joins the stop. Without `drainMS` it ends the drain, and with a shorter `grace` it shortens the
-   * grace. Without `grace`, it first waits for the layers whose own `stop()` is waiting for work.
+   * grace. Without `grace`, it first waits for the layers whose own `stop()` is waiting for work, within a named
+   * `timeoutMS`.
    *
    * Own keys stay readable, and no other peer is known. `set`, `delete` and `say` throw `ERR_STOPPED` until the next
    * `start`. Handlers, own keys, seeds and repeated timers are kept for that.

@@ -12,11 +12,12 @@ import { channels } from '../diagnostics.js'
 import { addHost } from '../http/hosted.js'
 import { routesOf } from '../http/routes.js'
 import { familiesOf } from '../metrics/families.js'
+import { OwnStop } from '../peer/own-stop.js'
 import { type PeerPort, portOf } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
 import { Dispatcher, type WithdrawOptions } from '../work/index.js'
 import { partsOf } from '../work/dispatcher.js'
-import { graceMs } from '../work/options.js'
+import { namedGrace, timeoutMsDefault } from '../work/options.js'
 import { Catalog, ranKey, storedKey, type Survey } from './bundle/catalog.js'
 import { findShim } from './process/child.js'
 import { appFamilies } from './metrics.js'
@@ -169,8 +170,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
    */
   readonly #early = new Map<string, Want | undefined>()
   readonly #stopping = new AbortController()
+  readonly #ownStop: OwnStop
   #cancelCheck: (() => void) | undefined
-  #stopped: Promise<void> | undefined
 
   /** @throws TelepathineError `ERR_OPTION` */
   constructor(peer: Telepathine, options: AppHostOptions = {}) {
@@ -194,8 +195,16 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     this.#news = new News(peer, clock, (app, line) => this.emit('output', app, line))
     this.#maxApps = maxApps
     this.#legacy = legacy ?? false
-    this.#graceMs = graceMs(grace === undefined ? {} : { grace })
+    this.#graceMs = namedGrace({ grace }) ?? timeoutMsDefault
     this.#work = new Dispatcher(peer)
+    const { lifecycle } = partsOf(this.#work)
+    lifecycle.hasUsersWithdrawals = false
+    this.#ownStop = new OwnStop(this.#port, {
+      hasWork: () => lifecycle.hasWork,
+      retire: () => lifecycle.retire(),
+      run: () => this.#stop(this.#ownStop.graceMs),
+      abort: () => this.#abandon(),
+    })
     this.#offs.push(
       this.#port.stops.add({
         abort: () => this.#abandon(),
@@ -273,17 +282,14 @@ export class AppHost extends EventEmitter<AppHostEvents> {
 
   /**
    * Stops the host and the apps on this peer; other peers continue to run them. Running tasks have `grace` milliseconds
-   * to finish; the default is the option of the host. A further call with a `grace` of 0 ends the wait. Call this
-   * before you stop the peer.
+   * to finish; the default is the option of the host. A further call can name a shorter `grace`. Call this before
+   * you stop the peer.
    *
    * @throws TelepathineError `ERR_OPTION`
    */
   stop(options: WithdrawOptions = {}): Promise<void> {
     const { grace } = stopOptions.read(options ?? {})
-    const ms = grace === undefined ? this.#graceMs : graceMs({ grace })
-    if (this.#stopped && ms === 0) this.#abandon()
-    const hasWork = (): boolean => partsOf(this.#work).lifecycle.layer.hasWork
-    return (this.#stopped ??= this.#port.stops.stopAlone({ graceMs: ms, hasWork, run: () => this.#stop(ms) }))
+    return this.#ownStop.stop(namedGrace({ grace }), partsOf(this.#work).lifecycle.defaultGrace(this.#graceMs))
   }
 
   /** Calls {@link AppHost.stop}, for `await using`. */
@@ -345,7 +351,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
       if (!(await this.#store.has(manifest.sha256))) await this.#receive(manifest, archive)
       await this.#store.unpacked(manifest)
       await this.#store.keep(version)
-      if (!this.#stopped) this.#catalog.publish()
+      if (!this.#ownStop.stopped) this.#catalog.publish()
       return version.hash
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code === 'ERR_DENIED') this.#refused(app, error as Error)
@@ -476,7 +482,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   }
 
   #checkSoon(): void {
-    if (this.#stopped) return
+    if (this.#ownStop.stopped) return
     this.#cancelCheck ??= this.#port.clock.after(debounceMs, () => this.#checkOrders())
   }
 
@@ -484,7 +490,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   #checkOrders(): void {
     this.#cancelCheck?.()
     this.#cancelCheck = undefined
-    if (this.#stopped) return
+    if (this.#ownStop.stopped) return
     for (const watcher of this.#watchers) watcher()
     this.#keys.retry()
     const { clock, hasJoined } = this.#port

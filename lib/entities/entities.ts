@@ -1,11 +1,13 @@
 import { TelepathineError } from '../common/errors.js'
 import { awaited } from '../common/time/clock.js'
 import type { PeerPort } from '../peer/port.js'
+import { OwnStop } from '../peer/own-stop.js'
 import type { Schema } from '../peer/schema.js'
 import { need } from '../queue/capabilities.js'
 import { Caller } from '../work/client/caller.js'
 import { type Dispatcher, type DispatcherParts, partsOf } from '../work/dispatcher.js'
-import { graceMs } from '../work/options.js'
+import type { Dependent } from '../work/lifecycle.js'
+import { namedGrace, timeoutMsDefault } from '../work/options.js'
 import { outsideHandler } from '../work/server/handler.js'
 import type { WithdrawOptions } from '../work/types.js'
 import type { EntityStats } from '../work/routing/entity-stats.js'
@@ -46,6 +48,17 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   readonly #work: DispatcherParts
   readonly #definition: Definition
   readonly #client: ClientParts
+  readonly #steps: Dependent = {
+    hasWork: () => this.#isBusy(),
+    retire: () => this.#host?.retire(),
+    withdraw: (graceMs) => this.#withdraw(graceMs),
+    abort: () => {
+      void this.#withdraw(Infinity)
+      this.#host?.endGrace()
+    },
+    close: () => this.#end(),
+  }
+  readonly #ownStop: OwnStop
   readonly #unregister: () => void
   readonly #unobserve: () => void
   /** Undefined while the peer does not run. */
@@ -83,12 +96,19 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     this.#definition = definition
     this.#client = { clock: port.clock, caller, calls, routes, placement, listeners: new Set() }
     this.#isHosting = settings.isHost
-    this.#unregister = lifecycle.layer.addDependent({
-      refuse: (grace) => (grace === undefined ? this.#host?.retire() : this.#withdraw(grace)),
+    this.#ownStop = new OwnStop(port, {
+      ...this.#steps,
+      isAwaited: () => lifecycle.isBeforeDependents,
+      run: () => this.#withdraw(this.#ownStop.graceMs).then(() => this.#end()),
+    })
+    lifecycle.dependents.add(this.#steps)
+    this.#unregister = port.stops.add({
+      refuse: () => this.#host?.retire(),
       isBusy: () => this.#isBusy(),
       abort: () => this.#host?.abort(),
       handOver: (limitMs) => this.#handOver(limitMs),
       flush: (limitMs) => (port.stops.isFinishing ? undefined : this.#handOver(limitMs)),
+      abortFlush: () => this.#host?.abort(),
       close: () => {
         this.#end()
       },
@@ -176,14 +196,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
    * methods have `grace` milliseconds to finish. The `stop()` of the dispatcher or the peer also hands them over.
    */
   async stop(options?: WithdrawOptions): Promise<void> {
-    const { router, lifecycle } = this.#work
-    const grace = graceMs(options)
-    await router.port.stops.stopAlone({
-      graceMs: grace,
-      hasWork: () => this.#isBusy(),
-      isAwaited: () => lifecycle.layer.isBeforeDependents,
-      run: () => this.#withdraw(grace).then(() => this.#end()),
-    })
+    await this.#ownStop.stop(namedGrace(options), timeoutMsDefault)
   }
 
   /** The same as {@link Entities.stop}, for `await using`. */
@@ -222,6 +235,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     caller.state = 'stopped'
     this.#unobserve()
     this.#unregister()
+    this.#work.lifecycle.dependents.delete(this.#steps)
     if (this.#isHosting) this.#work.router.entities.delete(this.#definition.name)
     this.#isHosting = false
     this.#host?.halt()

@@ -6,7 +6,7 @@ import { nameFault } from '../files/name.js'
 import { TelepathineError } from '../common/errors.js'
 import { portOf } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
-import { settledWithin } from '../common/async/wait.js'
+import type { OwnStop } from '../peer/own-stop.js'
 import type { Call, Dispatcher, RemoteError, Withdraw } from '../work/index.js'
 import { EncodedValue } from '../work/wire/payload.js'
 import { AdmissionQueue } from '../work/server/admission.js'
@@ -161,9 +161,10 @@ export class FileExchange {
     return this.#pending.size > 0
   }
 
-  /** Ends all subscriptions, and resolves when pending transfers are complete, or after `grace` ms. */
-  async stop(grace: number): Promise<void> {
-    const sent = grace > 0 ? settledWithin(portOf(this.#peer).clock, grace, [...this.#pending]) : undefined
+  /** Ends all subscriptions, and resolves when pending transfers are complete, or the grace of the stop is over. */
+  async stop(stop: OwnStop): Promise<void> {
+    const grace = stop.graceMs
+    const sent = grace > 0 ? stop.wait([...this.#pending]) : undefined
     await Promise.all([sent, ...Array.from(this.#withdrawals, (withdraw) => withdraw({ grace }))])
   }
 

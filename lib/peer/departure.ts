@@ -1,6 +1,6 @@
-import { outsideRequest } from '../common/async/context.js'
-import { deferred } from '../common/async/wait.js'
-import { afterLong, awaited, type Clock } from '../common/time/clock.js'
+import { Sequence, type SequenceStep } from '../common/async/sequence.js'
+import { TimeLimit } from '../common/async/time-limit.js'
+import { afterLong, type Clock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import type { Reporter } from '../common/warnings.js'
 import type { StopRegistry } from './stop-registry.js'
@@ -9,47 +9,76 @@ import type { StopRegistry } from './stop-registry.js'
 const namedMax = 5
 /** The part of a stop's timeout that is reserved for confirming the leave. At most half of the timeout is reserved. */
 const leaveMs = 1_000
+/** Likewise the part of the rest that the wait for the layers' own stops leaves for their hand-over. */
+const handOverMs = 2_000
 
-/** One stop of a peer: its time limits, and how the program learns that confirmations are missing. */
+/** One stop of a peer: its steps, their time limits, and how the program learns that confirmations are missing. */
 export class Departure {
   readonly #clock: Clock
-  #timeoutMs: number
-  /** The time that running work has to finish. Undefined: the layers are only flushed. */
+  /** The shortest grace that was named before the end of the drain. Undefined: the layers are only flushed. */
   #graceMs: number | undefined
-  /** Without a grace: the time for the stops that layers have begun themselves. */
-  #ownStopsMs = Infinity
-  /** When the layers began to stop; undefined until the drain is over. */
-  #layersBeganAt: number | undefined
-  /** Whether a caller has set the limit. That caller gets an error in place of a warning. */
-  #isChecked = false
+  /** Runs from the end of the drain. Later callers can shorten it. */
+  readonly #grace: TimeLimit
+  #isGraceNamed = false
+  #timeoutMs: number
+  /** When a caller named the timeout, or else Infinity. That caller gets an error in place of a warning. */
+  #timeoutNamedAt = Infinity
+  #timeoutBeganAt = Infinity
+  #drainEndedAt = Infinity
+  #sequence: Sequence | undefined
   #error: TelepathineError | undefined
-  /** The part of the timeout that the layers have spent. */
-  #spentMs = 0
-  #endWait: (() => void) | undefined
-  #stopped: Promise<void> | undefined
 
   constructor(clock: Clock, timeoutMs: number) {
     this.#clock = clock
+    this.#grace = new TimeLimit(clock)
     this.#timeoutMs = timeoutMs
   }
 
-  /** The time that is left for the leave. */
-  get timeoutMs(): number {
-    return Math.max(this.#timeoutMs - this.#spentMs, this.#leaveMs)
+  /**
+   * Runs the steps of the layers, and calls `leave` when they are done or their time is over. All layers finish one
+   * step before the next, so that no layer loses another too early.
+   */
+  stopLayers(layers: StopRegistry, leave: () => Promise<void>): Promise<void> {
+    this.#drainEndedAt = this.#clock.now()
+    this.#grace.shorten(this.#graceMs ?? Infinity)
+
+    if (this.closesLayers) {
+      const steps = [
+        () => layers.finish(() => this.#isCut || this.#grace.isOver),
+        () => layers.abort(),
+        () => this.#beginTimeout(),
+        () => layers.handOver(this.#layersLeftMs),
+        () => layers.flush(this.#layersLeftMs),
+        () => layers.close(),
+      ]
+      return this.#run(steps, () => Promise.all([...layers.kill(), leave()]))
+    }
+
+    if (layers.isLayerFinishing) {
+      const steps = [
+        () => [layers.awaitOwnStops(() => this.#isCut || this.#areOwnStopsLate)],
+        () => this.#beginTimeout(),
+        () => {
+          const aborted = this.#areOwnStopsLate ? layers.abortOwnStops() : []
+          return this.#withinGrace(layers, [...aborted, ...layers.flush(this.#layersLeftMs)])
+        },
+      ]
+      return this.#run(steps, leave)
+    }
+
+    const flushed = layers.flush(this.#layersMs)
+    if (flushed.length === 0) return leave()
+    return this.#run([() => this.#beginTimeout(), () => this.#withinGrace(layers, flushed)], leave)
   }
 
-  /** How long the peer waits for its layers. */
-  get layersMs(): number {
-    return this.#timeoutMs - this.#leaveMs
-  }
-
-  get #leaveMs(): number {
-    return Math.min(leaveMs, this.#timeoutMs / 2)
+  /** Leaves now, if the peer waits for its layers. */
+  endWait(): void {
+    this.#sequence?.cut()
   }
 
   /** While the peer waits for its layers: the promise of the whole stop. */
   get waiting(): Promise<void> | undefined {
-    return this.#endWait && this.#stopped
+    return this.#isCut ? undefined : this.#sequence?.ended
   }
 
   /** Whether this stop ends the layers for good. */
@@ -59,83 +88,27 @@ export class Departure {
 
   /** Whether this stop is still in its drain, or has only been called. */
   get isBeforeLayers(): boolean {
-    return this.#layersBeganAt === undefined
+    return this.#drainEndedAt === Infinity
   }
 
-  /** A caller gives running work a grace. A later caller can only shorten it, counted from its call. */
+  /** The time that is left for the leave. */
+  get timeoutMs(): number {
+    return Math.max(this.#timeoutMs - this.#spentMs, this.#timeoutMs - this.#layersMs)
+  }
+
+  /** A caller names a grace. It counts from that call or from the end of the drain, and the earliest end wins. */
   allow(graceMs: number): void {
-    const beganAt = this.#layersBeganAt
-    const ms = beganAt === undefined ? graceMs : this.#clock.now() - beganAt + graceMs
-    if (beganAt === undefined || this.closesLayers) this.#graceMs = Math.min(this.#graceMs ?? Infinity, ms)
-    else this.#ownStopsMs = Math.min(this.#ownStopsMs, ms)
+    this.#isGraceNamed = true
+    if (this.isBeforeLayers) this.#graceMs = Math.min(this.#graceMs ?? Infinity, graceMs)
+    else this.#grace.shorten(graceMs)
   }
 
-  /**
-   * Runs the steps of the layers, and calls `stop` when they are done or their time is over. Without steps, `stop` is
-   * called at once.
-   */
-  stopLayers(layers: StopRegistry, stop: () => Promise<void>): Promise<void> {
-    const clock = this.#clock
-    const beganAt = (this.#layersBeganAt = clock.now())
-    const { closesLayers } = this
-    const flushed = closesLayers || layers.isLayerFinishing ? undefined : layers.flush(this.layersMs)
-    if (flushed?.length === 0) return stop()
-    let stopped: Promise<void> | undefined
-    let limitBeganAt: number | undefined
-    let cancel: (() => void) | undefined
-    let isInStep = false
-    const isOver = (): boolean => this.#endWait === undefined
-    const isGraceOver = (): boolean => isOver() || clock.now() - beganAt >= (this.#graceMs ?? this.#ownStopsMs)
-    const spentMs = (): number => clock.now() - (limitBeganAt ?? clock.now())
-    const leftMs = (): number => (isOver() ? 0 : Math.max(0, this.layersMs - spentMs()))
-    const beginLimit = (): void => {
-      limitBeganAt = clock.now()
-      if (!isOver()) cancel = afterLong(clock, this.layersMs, () => this.endWait())
-    }
-    const waits = (function* () {
-      if (flushed === undefined) yield* closesLayers ? layers.finish(isGraceOver) : layers.awaitOwnStops(isGraceOver)
-      beginLimit()
-      yield* closesLayers ? layers.leave(leftMs) : [Promise.allSettled(flushed ?? layers.flush(leftMs()))]
-    })()
-    const waited = deferred()
-    this.#endWait = () => {
-      cancel?.()
-      this.#endWait = undefined
-      // Exhausting the generator runs the remaining steps at once, without their waits.
-      if (!isInStep) void Promise.all(waits)
-      this.#spentMs = spentMs()
-      const exits = closesLayers ? layers.kill() : []
-      stopped = exits.length === 0 ? stop() : Promise.all([stop(), ...exits]).then(() => undefined)
-      waited.resolve()
-    }
-    const run = async (): Promise<void> => {
-      // Yields first, because user code in a step may call `stop()` again, and must find this stop under way.
-      if (flushed === undefined) await Promise.resolve()
-      for (;;) {
-        isInStep = true
-        const { done, value } = waits.next()
-        isInStep = false
-        if (done === true) return
-        await value
-      }
-    }
-    // The steps run outside the caller's context, or they would be aborted with a handler that called `stop()`.
-    void outsideRequest(run).finally(() => this.endWait())
-    return (this.#stopped = awaited(clock, waited.promise).then(() => {
-      this.endWait()
-      return stopped
-    }))
-  }
-
-  /** Stops now, if the peer waits for its layers. */
-  endWait(): void {
-    this.#endWait?.()
-  }
-
-  /** A caller sets the limit, and will call {@link Departure.check}. */
+  /** A caller names the timeout, and will call {@link Departure.check}. The earliest end wins here too. */
   limit(timeoutMs: number): void {
+    const now = this.#clock.now()
+    if (now + timeoutMs >= this.#timeoutNamedAt + this.#timeoutMs) return
     this.#timeoutMs = timeoutMs
-    this.#isChecked = true
+    this.#timeoutNamedAt = now
   }
 
   /** The peer has stopped. `unconfirmed` are the peers that may lack some of its writes. */
@@ -148,11 +121,55 @@ export class Departure {
     const code = 'ERR_TIMEOUT'
     this.#error = new TelepathineError(code, `${cause}; ${remedy}`)
     const count = unconfirmed.length
-    reporter.report({ code, subject: 'stop', cause, remedy, lost: 'writes', count, isHeard: this.#isChecked })
+    const isHeard = this.#timeoutNamedAt < Infinity
+    reporter.report({ code, subject: 'stop', cause, remedy, lost: 'writes', count, isHeard })
   }
 
   /** @throws TelepathineError `ERR_TIMEOUT` */
   check(): void {
     if (this.#error !== undefined) throw this.#error
+  }
+
+  #run(steps: SequenceStep[], last: () => Promise<unknown>): Promise<void> {
+    this.#sequence = new Sequence(this.#clock, steps, last)
+    return this.#sequence.ended
+  }
+
+  /** A flush waits for the methods of entities. A later stop can still name a grace for them. */
+  #withinGrace(layers: StopRegistry, flushed: Promise<unknown>[]): Promise<unknown>[] {
+    this.#sequence?.onCut(this.#grace.onEnd(() => layers.abortFlush()))
+    return flushed
+  }
+
+  #beginTimeout(): void {
+    this.#timeoutBeganAt = Math.min(this.#clock.now(), this.#soleTimeoutBeganAt)
+    this.#sequence?.onCut(afterLong(this.#clock, this.#layersLeftMs, () => this.endWait()))
+  }
+
+  /** A timeout that is named without a grace includes the wait for the layers' own stops. Otherwise Infinity. */
+  get #soleTimeoutBeganAt(): number {
+    return this.#isGraceNamed ? Infinity : Math.max(this.#drainEndedAt, this.#timeoutNamedAt)
+  }
+
+  get #areOwnStopsLate(): boolean {
+    const waitMs = this.#layersMs - Math.min(handOverMs, this.#layersMs / 2)
+    return this.#grace.isOver || this.#clock.now() >= this.#soleTimeoutBeganAt + waitMs
+  }
+
+  get #isCut(): boolean {
+    return this.#sequence?.isCut === true
+  }
+
+  /** The part of the timeout that the layers may use. */
+  get #layersMs(): number {
+    return this.#timeoutMs - Math.min(leaveMs, this.#timeoutMs / 2)
+  }
+
+  get #layersLeftMs(): number {
+    return this.#isCut ? 0 : Math.max(0, this.#layersMs - this.#spentMs)
+  }
+
+  get #spentMs(): number {
+    return Math.max(0, this.#clock.now() - this.#timeoutBeganAt)
   }
 }

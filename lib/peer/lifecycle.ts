@@ -140,7 +140,7 @@ export class PeerLifecycle {
   start(callback?: (peer: never) => unknown): void {
     if (callback !== undefined) this.#callbacks.add(callback)
     this.#departure?.endWait()
-    this.#steps.stops.isFinishing = false
+    this.#steps.stops.end()
     if (this.isRunning) return queueMicrotask(() => this.#runCallbacks())
     if (this.#state.kind === 'starting') return
     this.#steps.prepare()
@@ -190,7 +190,7 @@ export class PeerLifecycle {
     const departure = this.isRunning ? this.#departure : closing
     if (isTimeoutGiven) departure?.limit(timeoutMS)
     if (grace !== undefined) departure?.allow(grace)
-    if (grace !== undefined && departure?.isBeforeLayers === true) this.#steps.stops.hasGrace = true
+    if (grace !== undefined && departure?.isBeforeLayers === true) this.#steps.stops.drain()
     let stopped = waiting ?? (drainMS > 0 && this.isRunning ? this.#drain(drainMS) : this.#stopAfterLayers())
     if (grace !== undefined && departure?.closesLayers !== true) stopped = this.#closeLayersAfter(stopped, timeoutMS)
     return isTimeoutGiven && departure !== undefined ? stopped.then(() => departure.check()) : stopped
@@ -226,7 +226,7 @@ export class PeerLifecycle {
     const departure = new Departure(this.#clock, timeoutMs)
     departure.allow(0)
     await departure.stopLayers(this.#steps.stops, () => Promise.resolve())
-    this.#steps.stops.isFinishing = false
+    this.#steps.stops.end()
   }
 
   #stopNow(): Promise<void> {
@@ -256,7 +256,7 @@ export class PeerLifecycle {
 
   async #close(): Promise<void> {
     await this.#steps.close(this.#departure)
-    this.#steps.stops.isFinishing = false
+    this.#steps.stops.end()
     // a peer that has never run has not left a cluster
     if (this.#state.kind === 'stopping') this.#state = { kind: this.#departure === undefined ? 'idle' : 'stopped' }
   }

@@ -59,6 +59,7 @@ export interface PeerActions {
   delete(key: string): boolean
   say(event: string, data?: unknown, options?: SayOptions): boolean
   joined(): Promise<unknown>
+  livePeers(): string[]
   addPeer(address: string): boolean
   hear(event: string, heard: (this: { readonly event: string }, data: unknown, from: string) => void): () => void
   know(key: string, known: (peer: string, value: unknown, key: string, expiresAt?: number) => void): () => void

@@ -1,6 +1,6 @@
-/** The one registry of what a stop has to do, and the order in which it does that. */
+/** The one registry of what a stop has to do. `departure.ts` has the order and the times. */
 import { sleep } from '../common/async/wait.js'
-import { awaited, type Clock } from '../common/time/clock.js'
+import type { Clock } from '../common/time/clock.js'
 
 /**
  * The steps of one layer, in their order. None may throw or reject, and each reports what it loses.
@@ -8,13 +8,8 @@ import { awaited, type Clock } from '../common/time/clock.js'
  * A stop without `grace` runs only `flush`, and the layer works again after the next start.
  */
 export interface StopSteps {
-  /**
-   * Takes no more work from outside. In a stop of the peer, the layer still serves the work of that peer.
-   *
-   * @param graceMs given if the layer stops alone. It then refuses its own peer too, and aborts its work after this
-   * time. The promise resolves when that work has ended.
-   */
-  refuse?(graceMs?: number): Promise<unknown> | void
+  /** Takes no more work from outside. The layer still serves the work of its own peer. */
+  refuse?(): void
   /** Whether the layer has unfinished work. The grace ends early when no layer has any. */
   isBusy?(): boolean
   /**
@@ -29,6 +24,8 @@ export interface StopSteps {
   handOver?(limitMs: number): Promise<unknown> | undefined
   /** Waits until the other peers have the layer's messages. */
   flush?(limitMs: number): Promise<unknown> | undefined
+  /** The grace of a later stop is over: aborts the work that `flush` waits for. */
+  abortFlush?(): void
   /** Ends the layer for good. */
   close?(): Promise<unknown> | undefined
   /** The time limit is over: kills the layer's processes. The stop waits for their exits, which follow at once. */
@@ -42,30 +39,36 @@ const pollMs = 10
 /** Work that no layer knows of, such as a listener for a closed connection, has so long to make its calls. */
 const strayCallsMs = 1_000
 
-/** A stop that the program has asked of one layer. */
-export interface OwnStop {
-  readonly graceMs: number
-  /** Whether the layer has unfinished work. Work of other layers must not count: it may be waiting for this stop. */
+/** The stop of one layer or service, while it is under way. */
+export interface PendingStop {
   hasWork(): boolean
-  /** Whether the stop of a layer below is waiting for that work. */
-  isAwaited?(): boolean
-  run(): Promise<void>
+  /** Ends its grace now. */
+  abort(): void
 }
+
+/** The phases of a peer's stop with `grace`, in their order. docs/stopping.md draws them. */
+type StopPhase = 'none' | 'drain' | 'finish' | 'leave'
 
 /** The layers of one peer. */
 export class StopRegistry {
-  /** True from the end of the drain of a stop with `grace`, until the peer has stopped its layers. */
-  isFinishing = false
-  /** True from the call of a stop with `grace`, until that grace is over. */
-  hasGrace = false
   readonly #clock: Clock
   readonly #layers = new Set<StopSteps>()
-  /** The stops of single layers that are under way, and have a grace. */
-  readonly #ownStops = new Set<OwnStop>()
+  readonly #ownStops = new Map<PendingStop, Promise<void>>()
+  #phase: StopPhase = 'none'
   #neededCallsAt = 0
 
   constructor(clock: Clock) {
     this.#clock = clock
+  }
+
+  /** True from the call of a stop with `grace`, until that grace is over. */
+  get hasGrace(): boolean {
+    return this.#phase === 'drain' || this.#phase === 'finish'
+  }
+
+  /** True from the end of the drain of a stop with `grace`, until the peer has stopped its layers. */
+  get isFinishing(): boolean {
+    return this.#phase === 'finish' || this.#phase === 'leave'
   }
 
   /** Whether code outside handlers must make no more calls. A loop of such calls would use up the grace. */
@@ -76,69 +79,88 @@ export class StopRegistry {
   /** Adds a layer. Returns a function that removes it. */
   add(steps: StopSteps): () => void {
     this.#layers.add(steps)
-    if (this.isFinishing) queueMicrotask(() => this.#layers.has(steps) && void steps.refuse?.())
+    if (this.isFinishing) queueMicrotask(() => this.#layers.has(steps) && steps.refuse?.())
     return () => void this.#layers.delete(steps)
   }
 
-  /** Runs the stop of one layer. While an earlier stop waits for the layer's work, this one waits before it begins. */
-  stopAlone(stop: OwnStop): Promise<void> {
-    const clock = this.#clock
-    const isAwaited = (): boolean => this.hasGrace || stop.isAwaited?.() === true
-    const hasWork = (): boolean => stop.hasWork()
-    const wait = (): Promise<void> => finished(clock, hasWork, () => !isAwaited())
-    const stopped = isAwaited() && hasWork() ? awaited(clock, wait()).then(() => stop.run()) : stop.run()
-    if (stop.graceMs > 0) this.#ownStops.add(stop)
-    return stopped.finally(() => this.#ownStops.delete(stop))
+  // ---- stops that layers have begun themselves
+
+  /** Makes a stop of the peer without `grace` wait for this one. */
+  track(stop: PendingStop, stopped: Promise<void>): void {
+    const forget = (): void => void this.#ownStops.delete(stop)
+    this.#ownStops.set(stop, stopped.then(forget, forget))
   }
 
   /** Whether a layer has begun its own stop, and gives running work a grace. */
   get isLayerFinishing(): boolean {
-    return [...this.#ownStops].some((stop) => stop.hasWork())
+    return [...this.#ownStops.keys()].some((stop) => stop.hasWork())
   }
 
-  /** Yields pauses until the layers have ended their own stops, or `isOver`. */
-  *awaitOwnStops(isOver: () => boolean): Generator<Promise<unknown>> {
-    while (this.#ownStops.size > 0 && !isOver()) yield sleep(this.#clock, pollMs)
+  awaitOwnStops(isOver: () => boolean): Promise<void> {
+    return finished(this.#clock, () => this.#ownStops.size > 0, isOver)
   }
 
-  /** The stop without `grace`. Returns the promises that it waits for. */
+  /** Ends their graces. Returns the promises of their ends. */
+  abortOwnStops(): Promise<unknown>[] {
+    for (const stop of this.#ownStops.keys()) stop.abort()
+    return [...this.#ownStops.values()]
+  }
+
+  // ---- the steps of the peer's stop; each returns the promises that the next one waits for
+
+  /** A stop with `grace` was called. */
+  drain(): void {
+    if (this.#phase === 'none') this.#phase = 'drain'
+  }
+
+  /** Refuses further work, and waits until the rest has finished or `isOver`. */
+  finish(isOver: () => boolean): Promise<unknown>[] | undefined {
+    this.#phase = 'finish'
+    this.#neededCallsAt = this.#clock.now()
+    for (const layer of this.#layers) layer.refuse?.()
+    return isOver() ? undefined : [this.#untilIdle(isOver)]
+  }
+
+  abort(): void {
+    if (this.#phase === 'finish') this.#phase = 'leave'
+    for (const layer of this.#layers) layer.abort?.()
+  }
+
+  handOver(limitMs: number): Promise<unknown>[] {
+    return this.#each((layer) => layer.handOver?.(limitMs))
+  }
+
   flush(limitMs: number): Promise<unknown>[] {
     return this.#each((layer) => layer.flush?.(limitMs))
   }
 
-  /**
-   * Refuses further work, and yields pauses until the rest has finished or `isOver`. Aborts what remains.
-   *
-   * This and {@link StopRegistry.leave} are generators, so that a stop without time can run all steps in one turn.
-   */
-  *finish(isOver: () => boolean): Generator<Promise<unknown>> {
-    this.isFinishing = true
-    this.#neededCallsAt = this.#clock.now()
-    for (const layer of this.#layers) void layer.refuse?.()
-    while (!isOver()) {
-      yield sleep(this.#clock, pollMs)
+  abortFlush(): void {
+    for (const layer of this.#layers) layer.abortFlush?.()
+  }
+
+  close(): Promise<unknown>[] {
+    return this.#each((layer) => layer.close?.())
+  }
+
+  kill(): Promise<unknown>[] {
+    return this.#each((layer) => layer.kill?.())
+  }
+
+  /** The peer has stopped, or starts again. A drain goes on, as a start does not cancel it. */
+  end(): void {
+    if (this.isFinishing) this.#phase = 'none'
+  }
+
+  async #untilIdle(isOver: () => boolean): Promise<void> {
+    for (;;) {
+      await sleep(this.#clock, pollMs)
+      if (isOver()) return
       if (this.#needsCalls()) this.#neededCallsAt = this.#clock.now()
       else if (!this.#isBusy()) {
         for (const layer of this.#layers) layer.idle?.()
-        if (!this.#isBusy()) break
+        if (!this.#isBusy()) return
       }
     }
-    this.hasGrace = false
-    for (const layer of this.#layers) layer.abort?.()
-  }
-
-  /**
-   * Hands over, flushes and closes. All layers finish one step before the next, so no layer loses another too early.
-   */
-  *leave(leftMs: () => number): Generator<Promise<unknown>> {
-    yield Promise.allSettled(this.#each((layer) => layer.handOver?.(leftMs())))
-    yield Promise.allSettled(this.flush(leftMs()))
-    yield Promise.allSettled(this.#each((layer) => layer.close?.()))
-  }
-
-  /** Kills the processes of all layers, and returns the promises of their exits. */
-  kill(): Promise<unknown>[] {
-    return this.#each((layer) => layer.kill?.())
   }
 
   #isBusy(): boolean {

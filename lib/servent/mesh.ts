@@ -17,6 +17,7 @@ import { JoinWait } from './join-wait.js'
 import { snapshot } from './snapshot.js'
 import type { UndeliveredError } from './types.js'
 import { isUid } from './uid.js'
+import { OwnStop } from '../peer/own-stop.js'
 import { partsOf } from '../work/dispatcher.js'
 
 const log = createDebug('telepathine:servent')
@@ -72,6 +73,8 @@ export class ServentMesh {
   readonly #off: (() => void)[] = []
   /** Workers and methods that run here. */
   #running = 0
+  readonly #ownStop: OwnStop
+  #isRetired = false
   #isStopped = false
 
   constructor(telepathine: Telepathine, handlers: MeshHandlers) {
@@ -93,6 +96,11 @@ export class ServentMesh {
         close: () => handlers.stopped(),
       }),
     )
+    this.#ownStop = new OwnStop(this.#port, {
+      hasWork: () => !this.#isStopped && partsOf(this.#work).lifecycle.hasWork,
+      retire: () => (this.#isRetired = true),
+      run: () => this.#stop(),
+    })
     this.stalls = new StallWatch(this.#port.pulse)
     this.joinWait = new JoinWait(this.#port, () => this.#isDiscovering())
   }
@@ -201,8 +209,11 @@ export class ServentMesh {
   }
 
   /** Delivers the waiting events, and leaves the other servents. The peer of the cluster keeps running. */
-  async stop(): Promise<void> {
-    if (this.#isStopped) return
+  stop(): Promise<void> {
+    return this.#ownStop.stop(undefined, 0)
+  }
+
+  async #stop(): Promise<void> {
     this.#isStopped = true
     this.joinWait.stop()
     await Promise.all([...this.#queues.values()].map((queue) => queue.close()))
@@ -323,7 +334,7 @@ export class ServentMesh {
     const [kind, ...rest] = Array.isArray(message) ? (message as unknown[]) : []
     const isRemoved = kind === 'events' ? this.#removed.get(from) === rest[0] : this.#removed.has(from)
     if (isRemoved) throw new TelepathineError('ERR_DENIED', `${from} was removed`)
-    if (kind !== 'events' && from !== this.#port.name && this.#port.stops.isFinishing) {
+    if (kind !== 'events' && from !== this.#port.name && (this.#isRetired || this.#port.stops.isFinishing)) {
       throw new TelepathineError('ERR_DRAINING', `${this.#port.name} stops`)
     }
     switch (kind) {

@@ -537,7 +537,8 @@ export class Dispatcher<S extends Schema = Unchecked> {
 
   /**
    * Stops the dispatcher; the peer goes on. Withdraws all services, gives the admitted calls `grace` milliseconds to
-   * finish, and fails the calls made here with `ERR_STOPPED`.
+   * finish, and fails the calls made here with `ERR_STOPPED`. Jobs and entities share a named `grace`. A further call
+   * only joins the first.
    */
   stop(options?: WithdrawOptions): Promise<void> {
     return this.#lifecycle.stop(options)

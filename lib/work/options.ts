@@ -161,9 +161,10 @@ export function serviceSettings(given: ServeOptions): ServiceSettings {
   }
 }
 
-export function graceMs(given: WithdrawOptions = {}): number {
-  const options = withdrawOptions.read(given)
-  return tolerateDuration('grace', options.grace ?? timeoutMsDefault)
+/** The option `grace`, if the caller has named it. */
+export function namedGrace(given: WithdrawOptions = {}): number | undefined {
+  const grace = withdrawOptions.read(given).grace ?? undefined
+  return grace === undefined ? undefined : tolerateDuration('grace', grace)
 }
 
 export function waitSettings(given: WaitOptions) {

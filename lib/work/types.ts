@@ -66,7 +66,7 @@ export interface ServeOptions<Input = Unchecked> {
   input?: StandardSchema<unknown, Input> | undefined
 }
 
-/** Withdraws a service: refuses new calls, and resolves when the admitted ones have finished. */
+/** Withdraws a service: refuses new calls, and resolves when the admitted ones are answered. */
 export type Withdraw = (options?: WithdrawOptions) => Promise<void>
 
 /** Options of {@link Withdraw} and {@link Dispatcher.stop}. */

@@ -42,7 +42,7 @@ const readers: Readonly<Record<string, (options: object) => unknown>> = {
   },
   DispatcherOptions: work.dispatcherSettings,
   ServeOptions: work.serviceSettings,
-  WithdrawOptions: work.graceMs,
+  WithdrawOptions: work.namedGrace,
   CallOptions: work.callSettings,
   TagChoice: (tags) => work.callSettings({ tags }),
   GatherOptions: work.gatherSettings,

@@ -58,8 +58,7 @@ for (const first of ['peer', 'host']) {
     const answer = ask(1)
     await until(() => notes().length === 1)
     const grace = 20_000
-    const stops =
-      first === 'peer' ? [peer.stop({ grace }), host.stop({ grace: 0 })] : [host.stop({ grace }), peer.stop()]
+    const stops = first === 'peer' ? [peer.stop({ grace }), host.stop()] : [host.stop({ grace }), peer.stop()]
     await Promise.all([release(), ...stops])
     t.equal(await answer, 'done')
   })

@@ -222,17 +222,14 @@ const long = { grace: 10_000 }
 type Stop = (cluster: Cluster, layer: Stoppable) => Promise<void>
 const stopPairs: Record<string, [Stop, Stop]> = {
   'the peer, then the layer': [({ peer }) => peer.stop(long), (_, layer) => layer.stop(long)],
-  'the peer, then the layer without time': [({ peer }) => peer.stop(long), (_, layer) => layer.stop({ grace: 0 })],
-  'the peer with a drain, then the layer without time': [
+  'the peer, then the layer without grace': [({ peer }) => peer.stop(long), (_, layer) => layer.stop()],
+  'the peer with a drain, then the layer without grace': [
     ({ peer }) => peer.stop({ ...long, drainMS: 500 }),
-    (_, layer) => layer.stop({ grace: 0 }),
+    (_, layer) => layer.stop(),
   ],
   'the layer, then the peer': [(_, layer) => layer.stop(long), ({ peer }) => peer.stop(long)],
   'the layer, then the peer without grace': [(_, layer) => layer.stop(long), ({ peer }) => peer.stop()],
-  'the layer, then the dispatcher without time': [
-    (_, layer) => layer.stop(long),
-    ({ work }) => work.stop({ grace: 0 }),
-  ],
+  'the layer, then the dispatcher without grace': [(_, layer) => layer.stop(long), ({ work }) => work.stop()],
 }
 
 for (const [kind, build] of Object.entries(slowLayers)) {
@@ -264,7 +261,7 @@ t.test('a dispatcher keeps its queue for the job that the stop of another one wa
   second.serve('slow', () => sleep(2_000).then(() => 'done'), { durable: true })
   const token = await other.work.enqueue('slow')
   await sim.run(100)
-  void Promise.all([second.stop(long), work.stop({ grace: 0 })])
+  void Promise.all([second.stop(long), work.stop()])
   await sim.run(3_000)
   t.strictSame([(await other.work.job(token))?.state, lines], ['done', []])
 })
@@ -309,7 +306,7 @@ t.test('a stop of entities does not end the method that their stopping dispatche
   await sim.run(2_000)
   const results = Promise.all([other.work.request('slow'), begin()])
   await sim.run(300)
-  void Promise.all([work.stop(long), layer.stop({ grace: 0 })])
+  void Promise.all([work.stop(long), layer.stop()])
   await sim.run(4_000)
   t.strictSame(await results, ['done', 'done'])
 })

@@ -19,7 +19,7 @@ import { StatusPublisher } from './status-publisher.js'
 import type { AgentOptions, Authorize, Deliverable, StopOptions } from '../types.js'
 import { decodeRequest, encodeIntermediate, encodeOutcome, encodeResult, queuedName, serviceName } from '../wire.js'
 import { awaited } from '../../common/time/clock.js'
-import { Layer } from '../../peer/layer.js'
+import { OwnStop, repeatedGrace } from '../../peer/own-stop.js'
 import { partsOf } from '../../work/dispatcher.js'
 
 const log = createDebug('telepathine:nanite')
@@ -55,7 +55,8 @@ export class Agent {
   readonly #tags: Set<string>
   readonly #files: FileExchange
   readonly #inbox: PushInbox
-  readonly #layer: Layer
+  readonly #ownStop: OwnStop
+  readonly #unregister: () => void
   #status: (() => unknown) | undefined
   #security: Security | undefined
   #mapper: Mapper | undefined
@@ -86,27 +87,29 @@ export class Agent {
       capacity: this.#inbox.capacity,
     })
     this.#publisher = new StatusPublisher(peer, this.#port, advert, () => this.#status)
-    this.#layer = new Layer(this.#port, {
-      parts: [
-        {
-          refuse: (grace) => this.#refuse(grace),
-          isBusy: () => this.#inbox.isBusy,
-          needsCalls: () => this.#files.isSending,
-          abort: () => this.#inbox.abandon(),
-          flush: () => this.#inbox.returnWaiting(),
-        },
-      ],
+    const { lifecycle } = partsOf(this.#work)
+    // In a stop of the peer, the dispatcher's own steps end the services.
+    this.#unregister = this.#port.stops.add({
+      refuse: () => this.#retract(),
+      isBusy: () => this.#inbox.isBusy,
+      needsCalls: () => this.#files.isSending,
+      abort: () => this.#inbox.abandon(),
+      flush: () => this.#inbox.returnWaiting(),
+      close: () => this.#ownStop.stop(0),
+    })
+    this.#ownStop = new OwnStop(this.#port, {
       hasWork: () =>
-        this.#inbox.isBusy ||
-        this.#files.isSending ||
-        (this.#mapper?.pending ?? 0) > 0 ||
-        partsOf(this.#work).lifecycle.layer.hasWork,
-      linger: async (leftMs) => {
-        await this.#mapper?.stopWithin(leftMs)
-        // Waits to refuse pushes in transit. After a closed connection, their mappers could not know whether they ran.
-        if (this.#port.isRunning) await awaited(this.#port.clock, partsOf(this.#work).router.callersRedirected())
+        this.#inbox.isBusy || this.#files.isSending || (this.#mapper?.pending ?? 0) > 0 || lifecycle.hasWork,
+      retire: () => {
+        lifecycle.retire()
+        this.#retract()
       },
-      close: () => this.#work.stop(),
+      run: () => this.#stop(),
+      abort: () => {
+        this.#inbox.abandon()
+        lifecycle.endGraces()
+        this.#mapper?.endGrace()
+      },
     })
   }
 
@@ -237,7 +240,8 @@ export class Agent {
    * peer keeps running.
    */
   stop(options?: StopOptions): Promise<void> {
-    return this.#layer.stopped ?? this.#layer.stop(stopSettings(options) ?? graceMsDefault)
+    const grace = this.#ownStop.stopped === undefined ? stopSettings(options) : repeatedGrace(options)
+    return this.#ownStop.stop(grace, partsOf(this.#work).lifecycle.defaultGrace(graceMsDefault))
   }
 
   /** The same as {@link Agent.stop}, for `await using`. */
@@ -245,14 +249,25 @@ export class Agent {
     await this.stop()
   }
 
-  #refuse(grace: number | undefined): Promise<unknown> | undefined {
+  /** Ends the advert, while the agent still serves its own process. */
+  #retract(): void {
     // The mapper is created now. If a finishing action created it after the advert ends, it would miss this agent.
-    if (grace === undefined) this.#mapper ??= new Mapper(this.#peer)
+    this.#mapper ??= new Mapper(this.#peer)
     this.#publisher.stop()
-    // In a stop of the peer, the dispatcher's own steps end the services.
-    if (grace === undefined) return undefined
-    const consumers = Array.from(this.#consumers.values(), (withdraw) => withdraw({ grace }))
-    return Promise.all([this.#withdraw({ grace }), this.#inbox.stop(grace), this.#files.stop(grace), ...consumers])
+  }
+
+  async #stop(): Promise<void> {
+    const { clock } = this.#port
+    const grace = this.#ownStop.graceMs
+    const graceEndsAt = clock.now() + grace
+    this.#publisher.stop()
+    const withdrawn = [...this.#consumers.values(), this.#withdraw].map((withdraw) => withdraw({ grace }))
+    await Promise.all([...withdrawn, this.#inbox.stop(grace), this.#files.stop(this.#ownStop)])
+    await this.#mapper?.stopWithin(graceEndsAt - clock.now())
+    // Waits to refuse pushes in transit. After a closed connection, their mappers could not know whether they ran.
+    if (this.#port.isRunning) await awaited(clock, partsOf(this.#work).router.callersRedirected())
+    await this.#work.stop()
+    this.#unregister()
   }
 
   /** Serves a request. A generator here would free its slot when the call ends, although the action still runs. */

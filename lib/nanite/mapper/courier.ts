@@ -1,3 +1,4 @@
+import { partsOf } from '../../work/dispatcher.js'
 import { afterLong, type Clock } from '../../common/time/clock.js'
 import type { StallWatch } from '../../common/time/stall-watch.js'
 import { outsideRequest } from '../../common/async/context.js'
@@ -97,7 +98,9 @@ export class Courier {
       cancelTimer?.()
       this.#parts.failed(order, agent, failure)
     }
-    await Promise.all([this.#parts.pushes.stop({ grace: 0 }), this.#parts.requests.stop({ grace: 0 })])
+    // A named grace of 0 would also end the jobs that other stops wait for, if the mapper owns the queue.
+    const { pushes, requests } = this.#parts
+    await Promise.all([pushes, requests].map((work) => partsOf(work).lifecycle.ownStop.stop(undefined, 0)))
     await Promise.all(this.#attempts)
   }
 

@@ -30,6 +30,7 @@ import { QueuedOrders } from './queued.js'
 import { AgentSelector } from './selectors.js'
 import type { Candidate, How, PushOptions, RequestOptions, StopOptions } from '../types.js'
 import { encodeRequest } from '../wire.js'
+import { OwnStop, repeatedGrace } from '../../peer/own-stop.js'
 import { partsOf } from '../../work/dispatcher.js'
 import { reportAborted } from '../../peer/health/aborted.js'
 
@@ -95,8 +96,11 @@ export class Mapper {
   readonly #queued: QueuedOrders
   readonly #unobserve: () => void
   readonly #unregister: () => void
+  readonly #ownStop: OwnStop
   #isOpen = false
-  #stopped: Promise<void> | undefined
+  #isStopped = false
+  /** What the stop waits for. */
+  #goal: Goal = 'handed over'
 
   /** @throws TelepathineError `ERR_OPTION` for an invalid peer or option */
   constructor(peer: Telepathine, options: MapperOptions = {}) {
@@ -147,6 +151,14 @@ export class Mapper {
       close: () => {
         this.#pending.endWaits()
         return this.stop({ grace: 0 })
+      },
+    })
+    this.#ownStop = new OwnStop(this.#port, {
+      hasWork: () => this.#pending.size > 0,
+      run: () => this.#stop(),
+      abort: () => {
+        this.#pending.endWaits()
+        for (const each of [work, pushes]) partsOf(each).lifecycle.endGraces()
       },
     })
     this.#registry.open()
@@ -214,16 +226,20 @@ export class Mapper {
    * The peer keeps running.
    */
   stop(options?: StopOptions): Promise<void> {
-    const graceMs = this.#stopped === undefined ? stopSettings(options) : 0
-    return (this.#stopped ??= this.#stopAlone(
-      graceMs ?? graceMsDefault,
-      graceMs === undefined ? 'handed over' : 'complete',
-    ))
+    if (this.#ownStop.stopped !== undefined) return this.#ownStop.stop(repeatedGrace(options))
+    const graceMs = stopSettings(options)
+    if (graceMs !== undefined) this.#goal = 'complete'
+    return this.#ownStop.stop(graceMs, graceMsDefault)
   }
 
   /** @internal Like `stop` without `grace`, within another time. */
   stopWithin(ms: number): Promise<void> {
-    return (this.#stopped ??= this.#stopAlone(ms, 'handed over'))
+    return this.#ownStop.stop(undefined, ms)
+  }
+
+  /** @internal Ends the grace of the present or a later stop. */
+  endGrace(): void {
+    this.#ownStop.abort()
   }
 
   /** The same as {@link Mapper.stop}, for `await using`. */
@@ -231,14 +247,11 @@ export class Mapper {
     await this.stop()
   }
 
-  #stopAlone(graceMs: number, goal: Goal): Promise<void> {
-    const hasWork = (): boolean => this.#pending.size > 0
-    return this.#port.stops.stopAlone({ graceMs, hasWork, run: () => this.#stop(graceMs, goal) })
-  }
-
-  async #stop(graceMs: number, goal: Goal): Promise<void> {
+  async #stop(): Promise<void> {
+    const [goal, { graceMs }] = [this.#goal, this.#ownStop]
+    this.#isStopped = true
     if (graceMs > 0 && !this.#pending.are(goal)) await awaited(this.#port.clock, this.#pending.until(goal, graceMs))
-    // A callback below may try to send another request, which must find the mapper stopped.
+    // A callback below may call `stop()` again, which must find this stop under way.
     await Promise.resolve()
     this.#unobserve()
     this.#unregister()
@@ -257,7 +270,7 @@ export class Mapper {
     callback: Callback | undefined,
   ): Order {
     checkRoute(type)
-    if (this.#stopped !== undefined) throw new TelepathineError('ERR_STOPPED', 'this mapper is stopped; create another')
+    if (this.#isStopped) throw new TelepathineError('ERR_STOPPED', 'this mapper is stopped; create another')
     const token = this.#token()
     let request: Order['request']
     try {
@@ -360,7 +373,7 @@ export class Mapper {
     this.#courier.strandWaiting({ code: 'ERR_STOPPED', message })
     this.#pending.endWaits()
     const { size } = this.#offline
-    if (size === 0 || this.#stopped !== undefined) return
+    if (size === 0 || this.#isStopped) return
     const remedy = 'start the peer again to send them, or call mapper.stop() to have each one reported'
     const waiting = `${size} requests or pushes wait for an agent`
     this.#reporter.report(new TelepathineError('ERR_STOPPED', `${message} while ${waiting}; ${remedy}`))

@@ -5,7 +5,8 @@ import { hasAttemptsLeft } from '../../queue/attempts.js'
 import { need } from '../../queue/capabilities.js'
 import type { Delivery, EngineConsumer } from '../../queue/engine.js'
 import type { JobClaims } from './claims.js'
-import { deferred, settledWithin, within } from '../../common/async/wait.js'
+import { TimeLimit } from '../../common/async/time-limit.js'
+import { deferred, settledWithin } from '../../common/async/wait.js'
 import { decodeJob, type JobRecord } from './job.js'
 import { JobCall } from './job-call.js'
 import { isEngineFailure } from './job-store.js'
@@ -13,7 +14,6 @@ import { isExpired, JobRunner, type JobRunnerParts } from './job-runner.js'
 import { QuarantineLine } from './quarantine-line.js'
 import type { LocalService } from '../server/incoming.js'
 import { reportAborted } from '../../peer/health/aborted.js'
-import { finished } from '../../peer/stop-registry.js'
 
 const log = createDebug('telepathine:work')
 
@@ -38,8 +38,10 @@ interface Consumer {
   readonly parked: WeakMap<Delivery, Promise<void>>
   cancelParking: (() => void) | undefined
   isClosed: boolean
-  /** When the running jobs of a withdrawn consumer are aborted. */
-  graceEndsAt: number
+  /** At its end, the running jobs of a withdrawn consumer are aborted. */
+  readonly grace: TimeLimit
+  /** Aborted jobs, which return to the queue once the engine has ended the consumer. */
+  readonly aborted: Delivery[]
   /** Called when {@link running} becomes empty. */
   onIdle: () => void
 }
@@ -54,10 +56,8 @@ export class Consumers {
   readonly #jobRunner: JobRunner
   readonly #quarantine: QuarantineLine
   readonly #consumers = new Map<LocalService, Consumer>()
-  /** Consumers that were withdrawn, and whose jobs have time to finish. */
-  readonly #draining = new Set<Consumer>()
-  /** The withdrawals of {@link retire}, and the jobs that {@link abort} gives back. */
-  readonly #retirements: Promise<void>[] = []
+  /** Consumers that were withdrawn, and whose jobs have time to finish; each with the promise of its end. */
+  readonly #draining = new Map<Consumer, Promise<void>>()
 
   constructor(parts: ConsumerParts) {
     this.#parts = parts
@@ -86,7 +86,8 @@ export class Consumers {
       parked: new WeakMap(),
       cancelParking: undefined,
       isClosed: false,
-      graceEndsAt: Infinity,
+      grace: new TimeLimit(port.clock),
+      aborted: [],
       onIdle: () => undefined,
     }
     this.#consumers.set(service, consumer)
@@ -95,88 +96,105 @@ export class Consumers {
 
   /**
    * Stops to consume jobs for a service. Running jobs have `graceMs` to finish; then they are aborted and given back.
-   * Resolves at most `storeMs` later, even if the engine does not answer.
+   * A further call can shorten that time. Resolves at most `settleMs` later, even if the engine does not answer.
    */
-  async withdraw(service: LocalService, graceMs: number, storeMs = settleMs): Promise<void> {
-    const consumer = this.#consumers.get(service)
-    if (consumer === undefined) return
-    this.#consumers.delete(service)
-    this.#draining.add(consumer)
-    const {
-      port: { clock },
-      claims,
-      settlement,
-    } = this.#parts
-    consumer.graceEndsAt = clock.now() + graceMs
-    const waiting = this.#close(consumer)
+  async withdraw(service: LocalService, graceMs: number): Promise<void> {
+    this.#retire(service, settleMs)
+    for (const { grace } of this.#drainingOf(service)) grace.shorten(graceMs)
     // Without grace, jobs are aborted at once. Otherwise their nested calls would fail first, and cost them attempts.
-    const aborted = this.#abortJobs(consumer, graceMs > 0 ? 'unparking' : 'unfinished')
-    // Once its consumer is stopped, the engine requeues any job that is still on its way here.
-    await settledWithin(clock, storeMs, [consumer.engineConsumer.then((ended) => ended.stop())])
-    const released = waiting.map((delivery) =>
-      settlement.release(delivery).finally(() => claims.release(delivery.token)),
-    )
-    if (consumer.running.size > 0) {
-      const idle = deferred()
-      consumer.onIdle = idle.resolve
-      await within(clock, consumer.graceEndsAt - clock.now(), idle.promise)
-    }
-    const returned = [...aborted, ...this.#abortJobs(consumer, 'unfinished')].map((delivery) =>
-      settlement.release(delivery),
-    )
-    const settling = [...consumer.running].flatMap(({ isGivenBack, settled }) => (isGivenBack ? [] : (settled ?? [])))
-    await settledWithin(clock, consumer.graceEndsAt + storeMs - clock.now(), [...released, ...returned, ...settling])
-    this.#reportUnstored(consumer)
-    this.#draining.delete(consumer)
+    if (graceMs === 0) this.abort(service)
+    await this.drained(service)
   }
 
   /** Withdraws all consumers without a time limit, because the peer's stop enforces its own. */
   retire(): void {
-    for (const service of this.#consumers.keys()) this.#retirements.push(this.withdraw(service, Infinity, Infinity))
+    for (const service of this.#consumers.keys()) this.#retire(service, Infinity)
+  }
+
+  #retire(service: LocalService, storeMs: number): void {
+    const consumer = this.#consumers.get(service)
+    if (consumer === undefined) return
+    this.#consumers.delete(service)
+    this.#draining.set(consumer, this.#drain(consumer, storeMs))
+  }
+
+  async #drain(consumer: Consumer, storeMs: number): Promise<void> {
+    const { port, claims, settlement } = this.#parts
+    const { grace, running } = consumer
+    const waiting = this.#close(consumer)
+    const cancel = grace.onEnd(() => this.#abortJobs(consumer, 'unfinished'))
+    this.#abortJobs(consumer, 'unparking')
+    // Once its consumer is stopped, the engine requeues any job that is still on its way here.
+    await settledWithin(port.clock, storeMs, [consumer.engineConsumer.then((ended) => ended.stop())])
+    const released = waiting.map((delivery) =>
+      settlement.release(delivery).finally(() => claims.release(delivery.token)),
+    )
+    if (running.size > 0 && !grace.isOver) {
+      const idle = deferred()
+      consumer.onIdle = idle.resolve
+      await grace.wait([idle.promise])
+    }
+    cancel()
+    this.#abortJobs(consumer, 'unfinished')
+    const returned = consumer.aborted.map((delivery) => settlement.release(delivery))
+    const settling = [...running].flatMap(({ isGivenBack, settled }) => (isGivenBack ? [] : (settled ?? [])))
+    await grace.wait([...released, ...returned, ...settling], storeMs)
+    this.#reportUnstored(consumer)
+    this.#draining.delete(consumer)
+  }
+
+  /** The withdrawn consumers of one service, or of all. */
+  #drainingOf(service?: LocalService): Consumer[] {
+    return [...this.#draining.keys()].filter((consumer) => service === undefined || consumer.service === service)
   }
 
   /** Whether a job of a withdrawn consumer runs. */
   get isBusy(): boolean {
-    return [...this.#draining].some(({ running }) => [...running].some(({ isFinished }) => !isFinished))
+    return [...this.#draining.keys()].some(({ running }) => [...running].some(({ isFinished }) => !isFinished))
+  }
+
+  /** The time that a withdrawal still gives the jobs of a service; 0 without one. */
+  graceLeftMs(service: LocalService): number {
+    return Math.max(0, ...this.#drainingOf(service).map(({ grace }) => grace.leftMs))
   }
 
   /** Whether a job of this service runs, or its outcome is being stored. */
   runs(service: LocalService): boolean {
-    return [...this.#consumers.values(), ...this.#draining].some(
+    return [...this.#consumers.values(), ...this.#draining.keys()].some(
       (consumer) => consumer.service === service && [...consumer.running].some(({ isGivenBack }) => !isGivenBack),
     )
   }
 
-  /** Resolves when the withdrawals of earlier stops have ended, each within its own grace. */
-  drained(): Promise<void> {
-    const { port } = this.#parts
-    const isAwaited = ({ graceEndsAt }: Consumer): boolean => port.clock.now() < graceEndsAt + settleMs
-    const isBusy = (): boolean => [...this.#draining].some(isAwaited)
-    return finished(port.clock, isBusy, () => !port.isRunning)
+  /** Resolves when the withdrawals of one service, or of all, have ended. A stopped peer waits for none. */
+  async drained(service?: LocalService): Promise<void> {
+    if (!this.#parts.port.isRunning) return
+    const waitFor = (consumer: Consumer) =>
+      consumer.grace.wait([this.#draining.get(consumer) as Promise<void>], settleMs)
+    await Promise.all(this.#drainingOf(service).map(waitFor))
   }
 
-  /** Ends the grace of all withdrawn consumers. */
-  abort(): void {
-    const { port, settlement } = this.#parts
-    for (const consumer of this.#draining) {
-      consumer.graceEndsAt = Math.min(consumer.graceEndsAt, port.clock.now())
-      for (const delivery of this.#abortJobs(consumer, 'unfinished'))
-        this.#retirements.push(settlement.release(delivery))
+  /** Ends the grace of the withdrawals of one service, or of all. */
+  abort(service?: LocalService): void {
+    for (const consumer of this.#drainingOf(service)) {
+      consumer.grace.shorten(0)
+      this.#abortJobs(consumer, 'unfinished')
       consumer.onIdle()
     }
   }
 
   /** Resolves when the engine has the outcomes, and the jobs that were given back. */
   withdrawn(): Promise<unknown> {
-    return Promise.all(this.#retirements)
+    return Promise.all(this.#draining.values())
   }
 
-  /** Aborts the jobs that have a slot, or only those whose handlers have not begun. Returns their deliveries. */
-  #abortJobs({ service, running }: Consumer, which: 'unfinished' | 'unparking'): Delivery[] {
+  /** Aborts the jobs that have a slot, or only those whose handlers have not begun. */
+  #abortJobs({ service, running, aborted }: Consumer, which: 'unfinished' | 'unparking'): void {
     const unfinished = [...running].filter((call) => (which === 'unfinished' ? !call.isFinished : call.phase === which))
     reportAborted(this.#parts.port, 'jobs', service.name, unfinished.filter(({ phase }) => phase === 'running').length)
-    for (const call of unfinished) call.giveBack(`${service.name} was withdrawn`)
-    return unfinished.map(({ delivery }) => delivery)
+    for (const call of unfinished) {
+      aborted.push(call.delivery)
+      call.giveBack(`${service.name} was withdrawn`)
+    }
   }
 
   /** Reports the jobs that have succeeded, and whose outcomes the engine has not confirmed. */
@@ -200,7 +218,7 @@ export class Consumers {
 
   /** The jobs that run here. */
   runningCalls(): JobCall[] {
-    const consumers = [...this.#consumers.values(), ...this.#draining]
+    const consumers = [...this.#consumers.values(), ...this.#draining.keys()]
     return consumers.flatMap(({ running }) => [...running].filter(({ isFinished }) => !isFinished))
   }
 
@@ -237,7 +255,7 @@ export class Consumers {
       this.#close(consumer)
       for (const call of consumer.running) call.giveBack(why)
     }
-    for (const consumer of this.#draining) this.#reportUnstored(consumer)
+    for (const consumer of this.#draining.keys()) this.#reportUnstored(consumer)
     this.#parts.claims.clear()
   }
 

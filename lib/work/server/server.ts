@@ -174,10 +174,7 @@ export class Server {
     this.#draining.add(service)
     if (service.calls.size > 0) {
       await new Promise<void>((resolve) => {
-        const cancelTimer = afterLong(this.#port.clock, graceMs, () => {
-          this.abort(service)
-          resolve()
-        })
+        const cancelTimer = afterLong(this.#port.clock, graceMs, () => this.abort(service))
         service.onEmpty = () => {
           cancelTimer()
           resolve()
@@ -217,6 +214,8 @@ export class Server {
       this.#calls.end(call, reason)
     }
     reportAborted(this.#port, 'calls', service.name, count)
+    // A handler may ignore its signal, and a withdrawal must not wait for that one.
+    service.onEmpty()
   }
 
   /** The services that users' handlers serve, also those being withdrawn. */
@@ -226,10 +225,7 @@ export class Server {
 
   /** Aborts all calls, and waits for no handler. */
   stop(): void {
-    for (const service of [...this.services.values(), ...this.#draining]) {
-      this.abort(service)
-      service.onEmpty()
-    }
+    for (const service of [...this.services.values(), ...this.#draining]) this.abort(service)
     this.#calls.stop()
   }
 

@@ -54,8 +54,8 @@ export class MessageRouter implements PeerObserver {
   readonly #unobserve: () => void
   readonly #sessions: PeerSessions<OutgoingCall, IncomingCall>
   readonly #losses: Losses
-  /** Functions that end the waits of {@link callersRedirected}. */
-  readonly #redirections = new Set<() => void>()
+  /** Functions that end the waits for callers. */
+  readonly #callerWaits = new Set<() => void>()
   readonly #waiters: Waiters
   /** Whether the peer runs and takes frames. */
   #isOpen = false
@@ -137,8 +137,8 @@ export class MessageRouter implements PeerObserver {
     const { port } = this
     this.server.services.set(name, service)
     if (port.isRunning) this.registry.offer(port.name, name, offer)
-    if (settings.durable && port.isRunning && !port.stops.isFinishing && this.durable?.isStopping === false)
-      this.durable.consumers.serve(service)
+    const takesJobs = settings.durable && !service.isRetired && port.isRunning && !port.stops.isFinishing
+    if (takesJobs && this.durable?.isStopping === false) this.durable.consumers.serve(service)
   }
 
   /** Withdraws a service from the other peers only. */
@@ -154,6 +154,26 @@ export class MessageRouter implements PeerObserver {
     if (!this.#isOpen) this.#adverts.stop()
   }
 
+  /** Whether a call or job of a service is unfinished. */
+  hasWork(service: LocalService): boolean {
+    return service.calls.size > 0 || this.durable?.consumers.runs(service) === true
+  }
+
+  /**
+   * Sends all answers now, and resolves when their callers have read them. An exit resets the connections, which drops
+   * unread bytes. Undefined if there is nothing to wait for.
+   *
+   * @param callers peers that are awaited even if the system has taken their answers
+   */
+  sendAnswers(callers: ReadonlySet<string>): Promise<void> | undefined {
+    const unconfirmed = [...this.#sessions.values()].filter(({ answers }) => answers?.isEmpty === false)
+    const sessions = unconfirmed.filter((each) => each.isConnected && (callers.has(each.name) || each.hasUnsent))
+    if (sessions.length === 0) return undefined
+    const read = this.#waitForCallers((done) => this.client.whenAnswered(sessions, stallMsMax, done))
+    for (const session of sessions) session.flush()
+    return read
+  }
+
   /**
    * Resolves when callers seem to know which services were withdrawn; see {@link Server.whenRedirected}.
    *
@@ -162,8 +182,9 @@ export class MessageRouter implements PeerObserver {
    * grace, even if it counts as dead. The answer alone proves too little, as a dead peer gets no broadcast.
    */
   async callersRedirected(graceMs = 0): Promise<void> {
-    if (this.server.counts.served === 0) return
     const others = [...this.#sessions.values()].filter(({ name }) => name !== this.port.name)
+    // No call is on its way to a lone peer, and its unit test may have stopped the timers.
+    if (this.server.counts.served + others.length + this.port.peer.livePeers().length === 0) return
     const callers = others.filter(({ isConnected }) => isConnected)
     const { clock } = this.port
     const beganAt = clock.now()
@@ -171,16 +192,24 @@ export class MessageRouter implements PeerObserver {
     // A peer that has not called yet gets no probe, but its first call would be lost in the same way.
     const isAwaited = (peer: string, isLive: boolean): boolean =>
       this.#sessions.find(peer)?.isConnected === true || (isLive && clock.now() < beganAt + quietMsMax)
-    await new Promise<void>((resolve) => {
+    await this.#waitForCallers((done) => {
+      let cancel = this.client.whenAnswered(callers, waitMs, () => {
+        cancel = this.port.whenSpread(beganAt + waitMs, () => (cancel = this.server.whenRedirected(done)), isAwaited)
+      })
+      return () => cancel()
+    })
+  }
+
+  /** Resolves when the wait is done, or the peer stops. `begin` returns a function that cancels it. */
+  #waitForCallers(begin: (done: () => void) => () => void): Promise<void> {
+    return new Promise((resolve) => {
       const end = (): void => {
         cancel()
-        this.#redirections.delete(end)
+        this.#callerWaits.delete(end)
         resolve()
       }
-      let cancel = this.client.whenAnswered(callers, waitMs, () => {
-        cancel = this.port.whenSpread(beganAt + waitMs, () => (cancel = this.server.whenRedirected(end)), isAwaited)
-      })
-      this.#redirections.add(end)
+      const cancel = begin(end)
+      this.#callerWaits.add(end)
     })
   }
 
@@ -200,7 +229,8 @@ export class MessageRouter implements PeerObserver {
     this.#losses.start()
     this.registry.setAlive(this.port.name, true)
     for (const service of this.server.services.values()) {
-      this.#adverts.renew(service)
+      if (service.isDraining) continue
+      if (!service.isRetired) this.#adverts.renew(service)
       this.#serve(service)
     }
     this.durable?.started()
@@ -214,7 +244,7 @@ export class MessageRouter implements PeerObserver {
     this.client.stop(undefined, why)
     this.#waiters.stop(undefined, why)
     for (const user of this.#users) user.stop(why)
-    for (const end of this.#redirections) end()
+    for (const end of this.#callerWaits) end()
     this.#adverts.stop()
     this.#sessions.flush()
     this.registry.forget(this.port.name)

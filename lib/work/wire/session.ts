@@ -50,6 +50,11 @@ export class PeerSession<Outgoing extends Numbered = Numbered, Incoming extends 
     })
   }
 
+  /** Whether the system has yet to take messages to the other peer. */
+  get hasUnsent(): boolean {
+    return this.#frame.length > 0 || this.#unsentFrames.length > 0 || this.#owner.port.backlog(this.name) > 0
+  }
+
   /** Whether there are neither calls nor messages. */
   get isIdle(): boolean {
     const hasMessages = this.#frame.length > 0 || this.#unsentFrames.length > 0 || this.answers?.isEmpty === false

@@ -1,0 +1,54 @@
+import { TimeLimit } from '../common/async/time-limit.js'
+import { awaited } from '../common/time/clock.js'
+import type { PendingStop } from '../peer/stop-registry.js'
+import type { LocalService } from './server/incoming.js'
+import type { MessageRouter } from './wire/message-router.js'
+
+/** The end of one service: it refuses new work, and its calls and jobs have a grace to finish. */
+export class Withdrawal implements PendingStop {
+  readonly ended: Promise<void>
+  readonly #router: MessageRouter
+  readonly #service: LocalService
+  readonly #grace: TimeLimit
+
+  /** @param awaitsAnswers false if the stop of the dispatcher waits for all callers afterwards */
+  constructor(router: MessageRouter, service: LocalService, graceMs: number, awaitsAnswers: boolean) {
+    this.#router = router
+    this.#service = service
+    this.#grace = new TimeLimit(router.port.clock)
+    this.#grace.shorten(graceMs)
+    this.ended = this.#run(awaitsAnswers)
+  }
+
+  hasWork(): boolean {
+    return this.#router.hasWork(this.#service)
+  }
+
+  /** Ends the grace at most `ms` from now. */
+  shorten(ms: number): void {
+    this.#grace.shorten(ms)
+  }
+
+  abort(): void {
+    const service = this.#service
+    this.#grace.shorten(0)
+    // Jobs end before calls. A job that failed because its nested call was aborted would lose an attempt.
+    this.#router.durable?.consumers.abort(service)
+    this.#router.server.abort(service)
+  }
+
+  async #run(awaitsAnswers: boolean): Promise<void> {
+    const [router, service, grace] = [this.#router, this.#service, this.#grace]
+    const callers = new Set(service.calls.values().map(({ session }) => session.name))
+    const cancel = grace.onEnd(() => this.abort())
+    router.withdraw(service)
+    await Promise.all([
+      router.durable?.consumers.withdraw(service, grace.leftMs),
+      router.server.drain(service, Infinity),
+    ])
+    cancel()
+    // The program may exit as soon as the withdrawal resolves.
+    const sent = awaitsAnswers ? router.sendAnswers(callers) : undefined
+    if (sent !== undefined) await awaited(router.port.clock, grace.wait([sent]))
+  }
+}
