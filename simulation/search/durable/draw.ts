@@ -1,6 +1,7 @@
 /** Draws a plan of durable work. Each seed first draws which commands and faults it has at all. */
 import { happens, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
 import { scheduleIds, type Command, type Fault, type JobStep, type Plan, type Step, type World } from './plan.js'
+import { varied } from '../stops.js'
 
 const features = ['after', 'dedupe', 'cancel', 'retry', 'pause', 'limit', 'schedule', 'lock', 'killer'] as const
 const faults = ['crash', 'stop', 'stall', 'cut', 'away', 'fail', 'jump', 'outage'] as const
@@ -163,9 +164,7 @@ class Script {
   }
 
   #add(machine: number, step: Command | Fault): void {
-    // two of three stops are those of the whole peer
-    const drainMS = step.op === 'stop' ? [undefined, 0, 100][this.#steps.length % 3] : undefined
-    this.#steps.push({ ...step, machine, ...(drainMS !== undefined && { drainMS }) })
+    this.#steps.push({ ...(step.op === 'stop' ? varied(step, this.#steps.length) : step), machine })
   }
 
   #wait(ms: number): void {

@@ -12,6 +12,10 @@ export interface Life extends Span {
   readonly machine: number
   /** When it began to stop, or was killed. */
   leavesAt: number
+  /** From when on its stops let it take no job. */
+  drainEndsAt?: number
+  /** The earliest end of the graces that its stops have named. */
+  graceEndsAt?: number
   wasKilled: boolean
   /** The number of the job that killed it. */
   killer?: number
@@ -32,6 +36,8 @@ export interface Work extends Span {
   /** Its attempt, or the token of a lock. */
   readonly count: number
   end?: 'returned' | 'threw' | 'aborted'
+  /** Whether a stop has aborted it. */
+  wasWithdrawn?: boolean
 }
 
 /** An outcome, as a process without faults has read it. `code` is undefined for a success. */

@@ -5,6 +5,7 @@ import type { Telepathine } from '../../../lib/telepathine.js'
 import { Dispatcher, type Call as JobCall, type LockHold, type MemoryQueue } from '../../../lib/work/index.js'
 import type { Call, History, Life, Work } from './history.js'
 import { scheduleIds, type Command, type JobStep, type ScheduleStep, type World } from './plan.js'
+import { runStop, type Stop } from '../stops.js'
 
 /** Errors that a command may get while the queue fails, or its process stops. */
 const expectedCodes = new Set(['ERR_QUEUE', 'ERR_STOPPED', 'ERR_BUSY', 'ERR_ABORTED'])
@@ -163,6 +164,7 @@ export class Program {
     }
     return new Promise((resolve) => {
       const aborted = (): void => {
+        if (work.end === undefined && String(signal.reason).endsWith('was withdrawn')) work.wasWithdrawn = true
         end('aborted')
         if (heeds) resolve({ ...work })
       }
@@ -177,11 +179,17 @@ export class Program {
     })
   }
 
-  /** Stops by one call of the peer if the step has `drainMS`, and else layer by layer. */
-  async stop({ grace, drainMS }: { readonly grace: number; readonly drainMS?: number | undefined }): Promise<void> {
-    this.life.leavesAt = this.#setting.now()
+  /** Stops, and then exits. */
+  async stop(step: Stop): Promise<void> {
+    const { life } = this
+    const { now } = this.#setting
+    life.leavesAt = now()
+    const called = (drainMs: number, graceMs: number): void => {
+      life.drainEndsAt = Math.min(life.drainEndsAt ?? Infinity, now() + drainMs)
+      life.graceEndsAt = Math.min(life.graceEndsAt ?? Infinity, now() + drainMs + graceMs)
+    }
     try {
-      await (drainMS === undefined ? this.#work.stop({ grace }) : this.#peer.stop({ drainMS, grace }))
+      await runStop(step, { peer: this.#peer, work: this.#work, clock: this.#clock, called })
       await this.queue.close()
       await this.#peer.stop()
     } catch (error) {

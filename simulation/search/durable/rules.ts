@@ -17,6 +17,8 @@ export const rules = {
   successor: 'jobs of an id run one after the other',
   pause: 'no job of a paused name is begun',
   limit: 'no more jobs of a name begin than its limit allows',
+  refuses: 'no job is begun after the stop() of its dispatcher, or after the drain of its peer',
+  grace: 'a stop aborts a job at the earliest end of the named graces, and not before',
   times: 'a schedule gives a job for each of its times, and goes on after faults',
   missed: 'a time at which no peer ran gets a job only as the option `missed` says',
   overlap: 'with overlap: skip, jobs of a schedule do not run at the same time',

@@ -8,6 +8,7 @@ import { operate } from './operator.js'
 import type { Plan, World } from './plan.js'
 import type { Rule } from './rules.js'
 import { checkSchedules } from './schedule-model.js'
+import { checkStops } from './stop-model.js'
 
 /** The first finding of each broken rule, the earliest first, and what the run has tested. */
 export interface Outcome {
@@ -28,6 +29,7 @@ export function judge(world: World, history: History): Outcome {
   new JobModel(world, history, check).check()
   checkDedupes(world, history, check)
   checkSchedules(history, check)
+  checkStops(history, check)
   checkLocks(world, history, check)
   for (const { command } of history.calls) tally.addAll('steps', { [command.op]: 1 })
   for (const { op } of history.troubles) tally.addAll('faults', { [op]: 1 })

@@ -10,6 +10,7 @@ import {
   type Step,
   type World,
 } from './plan.js'
+import { varied } from '../stops.js'
 
 const features = ['delete', 'throw', 'keep', 'slow', 'abort'] as const
 const faults = ['crash', 'stop', 'outage', 'stall', 'cut', 'refuse', 'away', 'fail', 'slow', 'late', 'jump'] as const
@@ -250,8 +251,9 @@ class EntityScript {
   }
 
   #add(machine: number, step: Command | Fault): void {
-    // two of three stops are those of the whole peer
-    const drainMS = step.op === 'stop' ? [undefined, 0, 100][this.#steps.length % 3] : undefined
-    this.#steps.push({ ...step, machine, ...(drainMS !== undefined && { drainMS }) })
+    this.#steps.push({
+      ...(step.op === 'stop' ? varied(step, this.#steps.length, step !== orderlyStop) : step),
+      machine,
+    })
   }
 }

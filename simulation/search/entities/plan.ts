@@ -1,4 +1,5 @@
 /** A run of entities as plain data. A step for a machine without a process is left out. */
+import type { Stop } from '../stops.js'
 
 export interface World {
   readonly seed: number
@@ -90,7 +91,7 @@ export type Fault =
   | { readonly op: 'start' }
   | { readonly op: 'crash'; readonly isSilent: boolean }
   /** With `waits`, the next step follows the end of the process. */
-  | { readonly op: 'stop'; readonly grace: number; readonly drainMS?: number | undefined; readonly waits: boolean }
+  | (Stop & { readonly waits: boolean })
   | TimedFault
 
 export type Step = ((Command | Fault) & { readonly machine: number }) | { readonly op: 'wait'; readonly ms: number }

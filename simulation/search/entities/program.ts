@@ -9,6 +9,7 @@ import type { Telepathine } from '../../../lib/telepathine.js'
 import { CallError, Dispatcher, type MemoryQueue } from '../../../lib/work/index.js'
 import type { EntityCall, EntityHistory, Instance, Listener, Process, Run, Seen } from './history.js'
 import { recoveryMsOf, type CallStep, type Command, type Method, type Surge, type World } from './plan.js'
+import { runStop, type Stop } from '../stops.js'
 
 /** What the programs of a run have in common. */
 export interface EntitySetting {
@@ -219,11 +220,16 @@ export class EntityProgram {
     return run
   }
 
-  /** Stops by one call of the peer if the step has `drainMS`, and else layer by layer. Then exits. */
-  async stop({ grace, drainMS }: { readonly grace: number; readonly drainMS?: number | undefined }): Promise<void> {
-    Object.assign(this.process, { leavesAt: this.#setting.now(), grace })
+  /** Stops, and then exits. */
+  async stop(step: Stop): Promise<void> {
+    const { process } = this
+    const { now } = this.#setting
+    process.leavesAt = now()
+    const called = (_: number, graceMs: number): void => {
+      process.grace = Math.min(process.grace, now() - process.leavesAt + graceMs)
+    }
     try {
-      await (drainMS === undefined ? this.#work.stop({ grace }) : this.#peer.stop({ drainMS, grace }))
+      await runStop(step, { peer: this.#peer, work: this.#work, clock: this.#clock, called })
       await this.queue?.close()
       await this.#peer.stop()
     } catch (error) {
