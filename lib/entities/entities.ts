@@ -50,11 +50,12 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   readonly #client: ClientParts
   readonly #steps: Dependent = {
     hasWork: () => this.#isBusy(),
-    retire: () => this.#host?.retire(),
+    // The last host goes on: the work that its stop waits for may need an entity, by way of another peer.
+    retire: () => this.#client.placement.hasHostBeside(this.#work.router.port.name) && this.#host?.retire(),
     withdraw: (graceMs) => this.#withdraw(graceMs),
     abort: () => {
-      void this.#withdraw(Infinity)
-      this.#host?.endGrace()
+      void this.#withdraw(0)
+      void this.#host?.stop(0)
     },
     close: () => this.#end(),
   }

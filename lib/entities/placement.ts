@@ -90,6 +90,11 @@ export class Placement {
     return this.endpoints.some((each) => each.peer === peer)
   }
 
+  hasHostBeside(peer: string): boolean {
+    this.#update()
+    return this.#hosts.size > (this.#hosts.has(peer) ? 1 : 0)
+  }
+
   isHost(peer: string): boolean {
     this.#update()
     return this.#hosts.size === 0 ? peer === this.lastResort : this.#hosts.has(peer)

@@ -39,7 +39,7 @@ export class Withdrawal implements PendingStop {
 
   async #run(awaitsAnswers: boolean): Promise<void> {
     const [router, service, grace] = [this.#router, this.#service, this.#grace]
-    const callers = new Set(service.calls.values().map(({ session }) => session.name))
+    const callers = new Set(service.calls.values().flatMap(({ isAwaited, session }) => (isAwaited ? session.name : [])))
     const cancel = grace.onEnd(() => this.abort())
     router.withdraw(service)
     await Promise.all([

@@ -83,19 +83,35 @@ t.test('jobs use all entities while the dispatchers of all hosts stop together',
   t.equal(sums.toSorted((a, b) => a - b).join(''), '333333444444')
 })
 
-t.test('entities store what their close hooks change, although a job has used up the grace', async (t) => {
+for (const jobMs of [1_900, 60_000]) {
+  t.test(`entities store what their close hooks change, although a job of ${jobMs} ms uses up the grace`, async (t) => {
+    const { sim, work, other, sleep } = await setUp()
+    const close = (entity) => sleep(500).then(() => (entity.state = 'closed'))
+    const type = defineEntity('door', { state: () => 'open', close, methods: { look: ({ state }) => state } })
+    void new Entities(work, type).get('a').look()
+    work.serve('job', () => sleep(jobMs), { durable: true })
+    await other.enqueue('job')
+    await sim.run(1_000)
+    void work.stop({ grace: 1_000 })
+    await sim.run(2_000)
+    const state = new Entities(other, type).get('a').look()
+    await sim.run(1_000)
+    t.equal(await state, 'closed')
+  })
+}
+
+t.test('the last host of entities serves the peer that a handler of its stopping dispatcher waits for', async (t) => {
   const { sim, work, other, sleep } = await setUp()
-  const close = (entity) => sleep(500).then(() => (entity.state = 'closed'))
-  const type = defineEntity('door', { state: () => 'open', close, methods: { look: ({ state }) => state } })
-  void new Entities(work, type).get('a').look()
-  work.serve('job', () => sleep(60_000), { durable: true })
-  await other.enqueue('job')
+  const type = defineEntity('item', { methods: { price: () => 7 } })
+  const [, items] = [new Entities(work, type), new Entities(other, type, { host: false })]
+  other.serve('price', () => items.get('a').price())
+  work.serve('order', () => sleep(500).then(() => work.request('price')))
   await sim.run(1_000)
-  void work.stop({ grace: 1_000 })
-  await sim.run(2_000)
-  const state = new Entities(other, type).get('a').look()
-  await sim.run(1_000)
-  t.equal(await state, 'closed')
+  const answer = other.request('order').catch(String)
+  await sim.run(100)
+  void work.stop({ grace: 2_000 })
+  await sim.run(3_000)
+  t.equal(await answer, 7)
 })
 
 t.test('a job that waits for a call keeps its attempt when the grace of both ends', async (t) => {

@@ -23,6 +23,16 @@ for (const count of [1, 200]) {
   })
 }
 
+t.test('a caller in the same process has its answer when a withdrawal resolves', async (t) => {
+  const { sim, peer, work } = await setUp(1)
+  const withdraw = work.serve('slow', () => new Promise((resolve) => peer.after(300, () => resolve('done'))))
+  const answer = work.request('slow').catch(String)
+  await sim.run(100)
+  void withdraw().then(() => peer.stop())
+  await sim.run(1_000)
+  t.equal(await answer, 'done')
+})
+
 t.test('a caller that reads no answer does not hold a withdrawal past its grace', async (t) => {
   const { sim, peer, work, others } = await setUp(2)
   const withdraw = work.serve('slow', () => new Promise((resolve) => peer.after(300, () => resolve('done'))))

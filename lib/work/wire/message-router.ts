@@ -166,8 +166,9 @@ export class MessageRouter implements PeerObserver {
    * @param callers peers that are awaited even if the system has taken their answers
    */
   sendAnswers(callers: ReadonlySet<string>): Promise<void> | undefined {
-    const unconfirmed = [...this.#sessions.values()].filter(({ answers }) => answers?.isEmpty === false)
-    const sessions = unconfirmed.filter((each) => each.isConnected && (callers.has(each.name) || each.hasUnsent))
+    const sessions = [...this.#sessions.values()].filter(
+      (each) => each.isConnected && (callers.has(each.name) || (each.hasUnsent && each.answers?.isEmpty !== true)),
+    )
     if (sessions.length === 0) return undefined
     const read = this.#waitForCallers((done) => this.client.whenAnswered(sessions, stallMsMax, done))
     for (const session of sessions) session.flush()
