@@ -87,7 +87,7 @@ export interface Transport {
   unsent?(to: string, via: 'datagram' | 'stream'): (() => boolean) | undefined
   /**
    * The process exits: writes the queued frames to the open connections now. `backlog` is then 0 for each peer whose
-   * frames the system has taken. Among the `readers`, it is 0 only for the first that reads them within a moment.
+   * frames the system has taken. For the `readers`, one of them must also read within a moment, or all must end.
    *
    * @internal
    */

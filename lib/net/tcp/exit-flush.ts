@@ -16,7 +16,7 @@ interface TcpHandle {
   readonly writeQueueSize: number
 }
 
-/** Afterwards, a link has a backlog if the system has not taken its frames, or if a reader may not have read them. */
+/** Afterwards, a link has a backlog if the system has not taken its frames, or if the readers have yet to read them. */
 export function flushAtExit(links: Iterable<PeerLink>, readers: readonly string[]): void {
   const stateOf = readers.length > 0 ? readStates() : undefined
   const awaited: PeerConnection[] = []
@@ -29,11 +29,12 @@ export function flushAtExit(links: Iterable<PeerLink>, readers: readonly string[
     const last = Buffer.concat(isAwaited ? [...buffers, endOfStream] : buffers)
     const isTaken = last.length === 0 || write(connection.socket, last)
     connection.unsentBytes = isTaken && !isAwaited ? 0 : last.length
-    // A close from before this write does not show that the peer has read it.
-    if (isTaken && isAwaited && stateOf(connection.socket) === 'open') awaited.push(connection)
+    if (isTaken && isAwaited) awaited.push(connection)
   }
-  const reader = awaited.length > 0 ? awaitReader(awaited) : undefined
-  if (reader !== undefined) reader.unsentBytes = 0
+  // A close from before this write does not show that the peer has read it.
+  const end = awaitReader(awaited.filter(({ socket }) => stateOf?.(socket) === 'open'))
+  // Peers that have all ended miss nothing, and may well have read the writes before.
+  if (end !== 'unread') for (const connection of awaited) connection.unsentBytes = 0
 }
 
 /** Returns whether the system has taken all bytes. */
@@ -51,15 +52,17 @@ function write(socket: Socket, bytes: Uint8Array): boolean {
  * The peer closes the connection when it has read the end of the stream. One reader is enough, as gossip goes on
  * from there.
  */
-function awaitReader(connections: readonly PeerConnection[]): PeerConnection | undefined {
+function awaitReader(connections: readonly PeerConnection[]): 'read' | 'unread' | 'all ended' {
+  if (connections.length === 0) return 'all ended'
   // The fake timers of a test would stop all other clocks, and this loop would never end.
   const now = (): number => process.uptime() * 1_000
   waitEndsAt ??= now() + waitMsMax
   for (;;) {
     const stateOf = readStates()
     const states = connections.map(({ socket }) => stateOf?.(socket))
-    if (states.includes('closed')) return connections[states.indexOf('closed')]
-    if (!states.includes('open') || now() >= waitEndsAt) return undefined
+    if (states.includes('closed')) return 'read'
+    if (!states.includes('open')) return 'all ended'
+    if (now() >= waitEndsAt) return 'unread'
     sleepSync(pollMs)
   }
 }

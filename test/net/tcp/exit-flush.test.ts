@@ -1,22 +1,38 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
-import t from 'tap'
+import t, { type Test } from 'tap'
 import { flushAtExit } from '../../../lib/net/tcp/exit-flush.js'
 import type { PeerLink } from '../../../lib/net/tcp/link.js'
 
 const onLinux = { skip: process.platform !== 'linux' }
 
-for (const how of ['end', 'destroy'] as const) {
-  t.test(`a peer that has called ${how}() on its socket before the last write is no reader`, onLinux, async (t) => {
-    const server = createServer().listen(0, '127.0.0.1')
-    await once(server, 'listening')
-    const socket = connect({ port: (server.address() as AddressInfo).port, host: '127.0.0.1', allowHalfOpen: true })
-    const [remote] = (await once(server, 'connection')) as [Socket]
-    t.teardown(() => void [socket.destroy(), remote.destroy(), server.close()])
+/** A link whose remote end reads nothing during an exit, and may have closed before. */
+async function linkTo(t: Test, name: string, how?: 'end' | 'destroy'): Promise<PeerLink> {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const socket = connect({ port: (server.address() as AddressInfo).port, host: '127.0.0.1', allowHalfOpen: true })
+  const [[remote]] = (await Promise.all([once(server, 'connection'), once(socket, 'connect')])) as [[Socket], []]
+  t.teardown(() => void [remote.destroy(), socket.destroy(), server.close()])
+  if (how !== undefined) {
     remote[how]()
     await once(socket.resume(), 'end')
-    const connection = { socket, finished: false, unsentBytes: 0 }
-    flushAtExit([{ name: 'a:1', connection, queue: { take: () => undefined } } as unknown as PeerLink], ['a:1'])
-    t.not(connection.unsentBytes, 0)
+  }
+  const connection = { socket, finished: false, unsentBytes: 0 }
+  return { name, connection, queue: { take: () => undefined } } as unknown as PeerLink
+}
+
+/** Returns whether the exit counts its writes as lost. */
+function exit(...links: PeerLink[]): boolean {
+  flushAtExit(links, ['ended:1', 'busy:1'])
+  return links.every(({ connection }) => connection?.unsentBytes !== 0)
+}
+
+for (const how of ['end', 'destroy'] as const) {
+  t.test(`a peer that has called ${how}() on its socket before the last write is no reader`, onLinux, async (t) => {
+    t.ok(exit(await linkTo(t, 'ended:1', how), await linkTo(t, 'busy:1')))
+  })
+
+  t.test(`an exit loses nothing if its only peer has called ${how}()`, onLinux, async (t) => {
+    t.notOk(exit(await linkTo(t, 'ended:1', how)))
   })
 }

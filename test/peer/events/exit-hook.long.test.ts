@@ -172,7 +172,7 @@ for (const options of [{}, { network }]) {
     await until(() => paused.lines.includes('heard'))
   })
 
-  t.test(`an exit warns if its only peer ends without reading, with ${JSON.stringify(options)}`, onLinux, async (t) => {
+  t.test(`an exit ends its wait quietly if its only peer ends, with ${JSON.stringify(options)}`, onLinux, async (t) => {
     const { lines, child } = await runSibling(t, [], options, '')
     // The exit first reads its clock when it has written everything.
     const code = `${settle}
@@ -183,7 +183,7 @@ for (const options of [{}, { network }]) {
       }
       ${burst(20_000)}
       process.exit(7)`
-    t.match((await runCommand(t, lines[0]!, options, code)).stderr, /exits before .* has sent all its writes/)
+    t.equal((await runCommand(t, lines[0]!, options, code)).stderr, '')
   })
 }
 
