@@ -50,8 +50,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   readonly #client: ClientParts
   readonly #steps: Dependent = {
     hasWork: () => this.#isBusy(),
-    // The last host goes on: the work that its stop waits for may need an entity, by way of another peer.
-    retire: () => this.#client.placement.hasHostBeside(this.#work.router.port.name) && this.#host?.retire(),
+    retire: () => this.#host?.retireIfReplaceable(),
     withdraw: (graceMs) => this.#withdraw(graceMs),
     abort: () => {
       void this.#withdraw(0)

@@ -114,6 +114,26 @@ t.test('the last host of entities serves the peer that a handler of its stopping
   t.equal(await answer, 7)
 })
 
+t.test('states in memory stay with a busy dispatcher that stops, when the other host ends sooner', async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  const [work, other] = sim.peers.map((peer) => new Dispatcher(peer))
+  const type = defineEntity('count', { state: () => 0, methods: { add: (entity) => ++entity.state } })
+  const [counts] = [work, other].map((each) => new Entities(each, type))
+  const addAll = () => Promise.all(['a', 'b', 'c', 'd'].map((key) => counts.get(key).add()))
+  work.serve('twice', async () => {
+    await addAll()
+    await new Promise((resolve) => sim.peers[0].after(3_000, resolve))
+    return addAll()
+  })
+  await sim.run(5_000)
+  const sums = work.request('twice').catch(String)
+  await warningsOf(async () => {
+    for (const each of [work, other]) await sim.run(500).then(() => void each.stop({ grace: 10_000 }))
+    await sim.run(12_000)
+  })
+  t.strictSame(await sums, [2, 2, 2, 2])
+})
+
 t.test('a job that waits for a call keeps its attempt when the grace of both ends', async (t) => {
   const { sim, work, other, sleep } = await setUp()
   work.serve('slow', () => sleep(20_000))
