@@ -51,6 +51,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   readonly #steps: Dependent = {
     hasWork: () => this.#isBusy(),
     retire: () => this.#host?.retireIfReplaceable(),
+    retireFully: () => this.#host?.retire(),
     withdraw: (graceMs) => this.#withdraw(graceMs),
     abort: () => {
       void this.#withdraw(0)

@@ -4,6 +4,9 @@ import { settledWithin } from '../common/async/wait.js'
 import { awaited, type Clock } from '../common/time/clock.js'
 import { finished, type PendingStop, type StopRegistry } from './stop-registry.js'
 
+/** Work that a stopping layer still takes has at least so long before a named grace ends. */
+const lastWorkMs = 1_000
+
 /** What a layer does when the program stops it, and not its peer. */
 export interface OwnStopSteps {
   /** Whether the layer has unfinished work. Work of other layers must not count: it may be waiting for this stop. */
@@ -12,6 +15,8 @@ export interface OwnStopSteps {
   isAwaited?(): boolean
   /** An earlier stop waits for the work: takes none from other peers or the queue, but serves its own process. */
   retire?(): void
+  /** A named grace is about to end: refuses the outside work that `retire` has still let in. */
+  retireFully?(): void
   /** Refuses all work, gives the rest {@link OwnStop.graceMs} to finish, and closes the layer. */
   run(): Promise<void>
   /** A named grace has ended during `run`: aborts the work, so that `run` goes on. May be called again. */
@@ -83,6 +88,7 @@ export class OwnStop implements PendingStop {
   async #stop(): Promise<void> {
     const steps = this.#steps
     const isWaitOver = (): boolean => this.#named.isOver || !(this.#stops.hasGrace || steps.isAwaited?.() === true)
+    const cancelRetiring = this.#named.onEnd(() => steps.retireFully?.(), -lastWorkMs)
     if (!isWaitOver() && steps.hasWork()) {
       steps.retire?.()
       await awaited(this.#clock, this.#named.wait([finished(this.#clock, () => steps.hasWork(), isWaitOver)]))
@@ -94,6 +100,7 @@ export class OwnStop implements PendingStop {
     } finally {
       this.#isRunning = false
       this.#named.shorten(0)
+      cancelRetiring()
       cancel()
     }
   }

@@ -134,6 +134,35 @@ t.test('states in memory stay with a busy dispatcher that stops, when the other 
   t.strictSame(await sums, [2, 2, 2, 2])
 })
 
+for (const [url, methodMs] of [
+  [undefined, 20],
+  ['memory:', 1_500],
+] as const) {
+  t.test(`methods of ${methodMs} ms move to a late successor, before another call uses up the grace`, async (t) => {
+    const sim = new Simulation({ peers: 3 })
+    const queue = url && (await openQueue(url))
+    const [work, next, caller] = sim.peers.map((peer) => new Dispatcher(peer, { queue }))
+    const sleep = (ms: number) => new Promise((resolve) => sim.peers[2].after(ms, resolve))
+    const type = defineEntity('step', { methods: { run: () => sleep(methodMs).then(() => 'done') } })
+    const [, steps] = [new Entities(work, type), new Entities(caller, type, { host: false })]
+    work.serve('endless', () => sleep(60_000))
+    await sim.run(5_000)
+    void caller.request('endless').catch(String)
+    const results = new Set()
+    const endsAt = sim.now() + 7_000
+    const loop = async (key: string) => {
+      while (sim.now() < endsAt) results.add(await steps.get(key).run().catch(String))
+    }
+    const loops = Promise.all(['a', 'b', 'c', 'd', 'e', 'f'].map(loop))
+    await sim.run(800)
+    void work.stop({ grace: 5_000 })
+    await sim.run(500)
+    t.equal(new Entities(next, type).stats.open, 0)
+    await Promise.all([sim.run(10_000), loops])
+    t.strictSame([...results], ['done'])
+  })
+}
+
 t.test('a job that waits for a call keeps its attempt when the grace of both ends', async (t) => {
   const { sim, work, other, sleep } = await setUp()
   work.serve('slow', () => sleep(20_000))

@@ -28,7 +28,7 @@ export class TimeLimit {
     for (const set of this.#timers) set()
   }
 
-  /** Calls `run` once, from a timer, `extraMs` after the end. Returns a function that cancels. */
+  /** Calls `run` once, from a timer, `extraMs` after the end (before it if negative). The result cancels. */
   onEnd(run: () => void, extraMs = 0): () => void {
     let cancelTimer: (() => void) | undefined
     const set = (): void => {
@@ -36,7 +36,7 @@ export class TimeLimit {
       cancelTimer = afterLong(this.#clock, this.#endsAt + extraMs - this.#clock.now(), () => {
         this.#timers.delete(set)
         // A timer can fire a moment before the clock shows its time.
-        this.#endsAt = Math.min(this.#endsAt, this.#clock.now())
+        this.#endsAt = Math.min(this.#endsAt, this.#clock.now() - extraMs)
         run()
       })
     }
