@@ -56,10 +56,10 @@ export class Departure {
 
     if (layers.isLayerFinishing) {
       const steps = [
-        () => [layers.awaitOwnStops(() => this.#isCut || this.#areOwnStopsLate)],
+        () => [layers.awaitOwnStops(() => (this.#isCut ? 0 : this.#ownStopsLeftMs))],
         () => this.#beginTimeout(),
         () => {
-          const aborted = this.#areOwnStopsLate ? layers.abortOwnStops() : []
+          const aborted = this.#ownStopsLeftMs <= 0 ? layers.abortOwnStops() : []
           return this.#withinGrace(layers, [...aborted, ...layers.flush(this.#layersLeftMs)])
         },
       ]
@@ -151,9 +151,9 @@ export class Departure {
     return this.#isGraceNamed ? Infinity : Math.max(this.#drainEndedAt, this.#timeoutNamedAt)
   }
 
-  get #areOwnStopsLate(): boolean {
+  get #ownStopsLeftMs(): number {
     const waitMs = this.#layersMs - Math.min(handOverMs, this.#layersMs / 2)
-    return this.#grace.isOver || this.#clock.now() >= this.#soleTimeoutBeganAt + waitMs
+    return Math.min(this.#grace.leftMs, this.#soleTimeoutBeganAt + waitMs - this.#clock.now())
   }
 
   get #isCut(): boolean {

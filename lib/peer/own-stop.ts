@@ -2,10 +2,7 @@ import { outsideRequest } from '../common/async/context.js'
 import { TimeLimit } from '../common/async/time-limit.js'
 import { settledWithin } from '../common/async/wait.js'
 import { awaited, type Clock } from '../common/time/clock.js'
-import { finished, type PendingStop, type StopRegistry } from './stop-registry.js'
-
-/** Work that a stopping layer still takes has at least so long before a named grace ends. */
-const lastWorkMs = 1_000
+import { finished, lastWorkMs, type PendingStop, type StopRegistry } from './stop-registry.js'
 
 /** What a layer does when the program stops it, and not its peer. */
 export interface OwnStopSteps {
@@ -74,6 +71,10 @@ export class OwnStop implements PendingStop {
     return this.#stopped
   }
 
+  retireFully(): void {
+    this.#steps.retireFully?.()
+  }
+
   /** Ends the grace now, also that of a stop that is yet to begin. */
   abort(): void {
     this.#named.shorten(0)
@@ -88,7 +89,7 @@ export class OwnStop implements PendingStop {
   async #stop(): Promise<void> {
     const steps = this.#steps
     const isWaitOver = (): boolean => this.#named.isOver || !(this.#stops.hasGrace || steps.isAwaited?.() === true)
-    const cancelRetiring = this.#named.onEnd(() => steps.retireFully?.(), -lastWorkMs)
+    const cancelRetiring = this.#named.onEnd(() => this.retireFully(), -lastWorkMs)
     if (!isWaitOver() && steps.hasWork()) {
       steps.retire?.()
       await awaited(this.#clock, this.#named.wait([finished(this.#clock, () => steps.hasWork(), isWaitOver)]))

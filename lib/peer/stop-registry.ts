@@ -38,10 +38,14 @@ export interface StopSteps {
 const pollMs = 10
 /** Work that no layer knows of, such as a listener for a closed connection, has so long to make its calls. */
 const strayCallsMs = 1_000
+/** Work that a stopping layer still takes has at least so long before a named limit ends. */
+export const lastWorkMs = 1_000
 
 /** The stop of one layer or service, while it is under way. */
 export interface PendingStop {
   hasWork(): boolean
+  /** Its time is nearly over: takes no more work from other peers. */
+  retireFully?(): void
   /** Ends its grace now. */
   abort(): void
 }
@@ -96,8 +100,12 @@ export class StopRegistry {
     return [...this.#ownStops.keys()].some((stop) => stop.hasWork())
   }
 
-  awaitOwnStops(isOver: () => boolean): Promise<void> {
-    return finished(this.#clock, () => this.#ownStops.size > 0, isOver)
+  /** Resolves when they have ended, or no time is left. */
+  async awaitOwnStops(leftMs: () => number): Promise<void> {
+    while (this.#ownStops.size > 0 && leftMs() > 0) {
+      if (leftMs() <= lastWorkMs) for (const stop of this.#ownStops.keys()) stop.retireFully?.()
+      await sleep(this.#clock, pollMs)
+    }
   }
 
   /** Ends their graces. Returns the promises of their ends. */

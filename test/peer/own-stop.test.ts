@@ -134,11 +134,12 @@ t.test('states in memory stay with a busy dispatcher that stops, when the other 
   t.strictSame(await sums, [2, 2, 2, 2])
 })
 
-for (const [url, methodMs] of [
-  [undefined, 20],
-  ['memory:', 1_500],
+for (const [url, methodMs, limit] of [
+  [undefined, 20, 'grace'],
+  [undefined, 20, 'timeoutMS'],
+  ['memory:', 1_500, 'grace'],
 ] as const) {
-  t.test(`methods of ${methodMs} ms move to a late successor, before another call uses up the grace`, async (t) => {
+  t.test(`methods of ${methodMs} ms move to a late successor, before another call uses up the ${limit}`, async (t) => {
     const sim = new Simulation({ peers: 3 })
     const queue = url && (await openQueue(url))
     const [work, next, caller] = sim.peers.map((peer) => new Dispatcher(peer, { queue }))
@@ -155,7 +156,8 @@ for (const [url, methodMs] of [
     }
     const loops = Promise.all(['a', 'b', 'c', 'd', 'e', 'f'].map(loop))
     await sim.run(800)
-    void work.stop({ grace: 5_000 })
+    if (limit === 'grace') void work.stop({ grace: 5_000 })
+    else void Promise.all([work.stop(), sim.peers[0].stop({ timeoutMS: 8_000 })])
     await sim.run(500)
     t.equal(new Entities(next, type).stats.open, 0)
     await Promise.all([sim.run(10_000), loops])
