@@ -165,6 +165,23 @@ for (const [url, methodMs, limit] of [
   })
 }
 
+t.test('idle entities move while a withdrawal uses up the timeout of their peer', async (t) => {
+  const { sim, peer, work, other, sleep } = await setUp()
+  const close = (entity) => sleep(4_000).then(() => (entity.state = 'closed'))
+  const type = defineEntity('door', { state: () => 'open', close, methods: { look: ({ state }) => state } })
+  const [own, doors] = [work, other].map((each) => new Entities(each, type))
+  const lookAtAll = () => Promise.all(['a', 'b', 'c', 'd', 'e', 'f'].map((key) => doors.get(key).look()))
+  const withdraw = work.serve('slow', () => sleep(60_000))
+  await sim.run(1_000)
+  void Promise.allSettled([other.request('slow'), lookAtAll()])
+  await sim.run(1_000)
+  const { open } = own.stats
+  await Promise.all([withdraw({ grace: 60_000 }), peer.stop({ timeoutMS: 10_000 })])
+  const [states] = await Promise.all([lookAtAll(), sim.run(1_000)])
+  t.ok(open > 0)
+  t.equal(states.filter((state) => state === 'closed').length, open)
+})
+
 t.test('a job that waits for a call keeps its attempt when the grace of both ends', async (t) => {
   const { sim, work, other, sleep } = await setUp()
   work.serve('slow', () => sleep(20_000))
