@@ -179,10 +179,10 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     throw refuse(what, name, 'a string that is not empty', 'ERR_KEY')
   }
 
-  handOver(exiting: ReadonlySet<string>): ExitLoss | undefined {
+  flushAtExit(exiting: ReadonlySet<string>): ExitLoss | undefined {
     const { gossip, host } = this
     const hasPeers = gossip.peers('live').length > 0
-    const unsent = hasPeers ? host.handOver(exiting) : undefined
+    const unsent = hasPeers ? host.flushAtExit(exiting) : undefined
     if (!this.earlyEvents.isEmpty) return 'events'
     const isJoining = gossip.hasSeeds && !gossip.hasJoined
     if (isJoining && gossip.eventVersion > 0 && gossip.hasUnsharedWrites) return 'events'
@@ -234,7 +234,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
 
   drain(): void {
     this.#http?.drain()
-    this.host.drain()
+    this.host.silenceSeedReports()
     this.#server?.drain()
   }
 

@@ -16,7 +16,7 @@ export interface Release {
 }
 
 /** The release in these sources. */
-export const present: Release = { Telepathine, Dispatcher, Gossip, defaultConfig }
+export const present: Release = withBothNames({ Telepathine, Dispatcher, Gossip, defaultConfig })
 
 /** Offset from the seed of the run to the seed that distributes the releases. */
 const releaseSeed = 2 ** 41
@@ -26,9 +26,22 @@ export async function releaseIn(folder: string): Promise<Release> {
   const load = (file: string): Promise<object> => import(pathToFileURL(resolve(folder, 'dist', file)).href)
   // this file, in packages that are bundled
   const bundled = 'simulation/release.js'
-  if (existsSync(resolve(folder, 'dist', bundled))) return ((await load(bundled)) as { present: Release }).present
+  if (existsSync(resolve(folder, 'dist', bundled))) {
+    return withBothNames(((await load(bundled)) as { present: Release }).present)
+  }
   const files = ['lib/telepathine.js', 'lib/work/index.js', 'lib/gossip/gossip.js', 'lib/gossip/config.js']
-  return Object.assign({}, ...(await Promise.all(files.map(load)))) as Release
+  return withBothNames(Object.assign({}, ...(await Promise.all(files.map(load)))) as Release)
+}
+
+/** Up to 1.5.0, two methods of `Gossip` have other names. The simulator of either release can load the other's class. */
+function withBothNames(release: Release): Release {
+  class Machine extends release.Gossip {}
+  const methods = Machine.prototype as unknown as Record<string, unknown>
+  for (const [name, former] of Object.entries({ takeEffects: 'drain', planWake: 'nextWake' })) {
+    if (name in methods) methods[former] = methods[name]
+    else methods[name] = methods[former]
+  }
+  return { ...release, Gossip: Machine }
 }
 
 /** Selects the release that a peer runs from this epoch of its machine on. */

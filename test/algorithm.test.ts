@@ -47,7 +47,7 @@ class Pair {
         [this.b, this.a, names[1]],
       ] as const) {
         from.tick(this.now)
-        const { sends, notices } = from.drain()
+        const { sends, notices } = from.takeEffects()
         if (from === this.b) this.notices.push(...notices)
         for (const { via, parts } of sends) {
           const bytes = Buffer.concat(parts)
@@ -110,7 +110,7 @@ t.test('peers understand the bytes in ALGORITHM.md', async (t) => {
   b.receive(delta!, 'stream', names[0], 0)
   b.receive(set!, 'datagram', names[0], 0)
   b.receive(say!, 'datagram', names[0], 0)
-  const told = b.drain().notices.map((notice) => {
+  const told = b.takeEffects().notices.map((notice) => {
     const { kind, peer, key, event, value } = notice as unknown as Record<string, unknown>
     const start = kind === 'event' ? 0 : stampBytes
     return [kind, peer, key ?? event, value instanceof Uint8Array ? decodeValue(value, start) : undefined]

@@ -214,7 +214,7 @@ function formCluster(count: number): { peers: Gossip[]; now: number; deliver(): 
       for (let isMoving = true; isMoving;) {
         isMoving = false
         for (const peer of cluster.peers) {
-          for (const { to, via, parts } of peer.drain().sends) {
+          for (const { to, via, parts } of peer.takeEffects().sends) {
             isMoving = true
             messages++
             byName.get(to)?.receive(Buffer.concat(parts), via, peer.name, cluster.now)
@@ -229,7 +229,7 @@ function formCluster(count: number): { peers: Gossip[]; now: number; deliver(): 
   for (const peer of cluster.peers.slice(1)) peer.join(nameOf(0))
   for (let i = 0; i < 400; i++) {
     cluster.now += 10
-    for (const peer of cluster.peers) if (peer.nextWake() <= cluster.now) peer.tick(cluster.now)
+    for (const peer of cluster.peers) if (peer.planWake() <= cluster.now) peer.tick(cluster.now)
     cluster.deliver()
   }
   if (cluster.peers.some((peer) => peer.peers('live').length !== count - 1)) throw new Error('not all know each other')

@@ -140,12 +140,12 @@ export class FileSync extends FileShare {
     this.#scanned = true
     this.peer.set(this.syncMark, true)
     this.listenForFiles((name) => this.queue.add(name))
-    const handOver = () => {
+    const reviewSharers = () => {
       for (const name of bases.names) this.queue.add(taskPrefix + name)
     }
-    this.listen('peer:stop', handOver)
-    this.listen('peer:start', handOver)
-    this.listen('delete', (_: string, key: string) => key === this.syncMark && handOver())
+    this.listen('peer:stop', reviewSharers)
+    this.listen('peer:start', reviewSharers)
+    this.listen('delete', (_: string, key: string) => key === this.syncMark && reviewSharers())
     for (const name of bases.names) if (bases.get(name)?.hash === '') this.queue.add(name)
     await this.queue.passed()
   }

@@ -22,7 +22,7 @@ const followsAll: ReadonlySet<Notice['kind']> = new Set(['joined', 'omitted'])
 
 const nothing: Effects = { sends: [], notices: [], links: undefined, drops: [] }
 
-/** Collects effects until the host drains them. */
+/** Collects effects until the host takes them. */
 export class EffectQueue {
   readonly sent = noTraffic()
   /** Number of calls to `reject`. */
@@ -84,7 +84,7 @@ export class EffectQueue {
     return this.#effects === undefined && this.slices.isIdle
   }
 
-  drain(): Effects {
+  take(): Effects {
     const effects = this.#effects ?? nothing
     this.#effects = undefined
     return effects

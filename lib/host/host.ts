@@ -296,13 +296,15 @@ export class Host {
    *
    * @param exiting the peers of this process. They read nothing any more.
    */
-  handOver(exiting: ReadonlySet<string>): 'events' | 'writes' | undefined {
+  flushAtExit(exiting: ReadonlySet<string>): 'events' | 'writes' | undefined {
     const { gossip, transport, clock } = this.#parts
     const canFlush = transport.flushAtExit !== undefined
     if (canFlush && gossip.peers('live').every((peer) => exiting.has(peer))) return undefined
     if (canFlush) for (const peer of exiting) this.drop(peer)
     const [losesEvents, losesWrites] = [this.unsentEvents.markForExit(), this.#unsentWrites.markForExit()]
-    const { sends, readers } = canFlush ? gossip.handOver((peer) => this.isConnected(peer), clock.now()) : { sends: [] }
+    const { sends, readers } = canFlush
+      ? gossip.flushAtExit((peer) => this.isConnected(peer), clock.now())
+      : { sends: [] }
     for (const { to, via, parts } of sends) {
       if (via === 'datagram') transport.sendDatagram(to, parts)
       else transport.sendFrame(to, parts)
@@ -436,7 +438,7 @@ export class Host {
   }
 
   /** A stop has begun, and the peer still runs. */
-  drain(): void {
+  silenceSeedReports(): void {
     if (this.#calls !== undefined) this.#calls.isStopping = true
   }
 
@@ -506,7 +508,7 @@ export class Host {
     const { gossip, transport, clock, owner } = this.#parts
     this.#performing = true
     try {
-      const { links, drops, sends, notices } = gossip.drain()
+      const { links, drops, sends, notices } = gossip.takeEffects()
       if (this.#isListening) {
         if (links) transport.keep(links)
       } else if (links || notices.some(isOfMembership)) transport.keep(gossip.peers('live'))
@@ -524,7 +526,7 @@ export class Host {
       // Also after an exception: otherwise this peer would never perform an effect again.
       this.#performing = false
       if (this.#hasLeft !== undefined && gossip.unconfirmed !== undefined) this.#hasLeft()
-      if (this.#running) this.#arm(wake ?? gossip.nextWake())
+      if (this.#running) this.#arm(wake ?? gossip.planWake())
     }
   }
 

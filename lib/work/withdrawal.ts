@@ -44,7 +44,7 @@ export class Withdrawal implements PendingStop {
     router.withdraw(service)
     await Promise.all([
       router.durable?.consumers.withdraw(service, grace.leftMs),
-      router.server.drain(service, Infinity),
+      router.server.finishCalls(service, Infinity),
     ])
     cancel()
     // The program may exit as soon as the withdrawal resolves.

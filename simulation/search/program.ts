@@ -153,7 +153,7 @@ export class Program {
     this.#stops++
     this.#reactions.clear()
     this.#around.report({ is: 'stopping', view: this.#view() })
-    if (drains) await this.#calls?.drain()
+    if (drains) await this.#calls?.stop()
     await this.#peer.stop({ timeoutMS: stopMs * paces[this.#setup.world.pace].slowness }).catch((error: unknown) => {
       if (codeOf(error) !== 'ERR_TIMEOUT') throw error
       this.#around.report({ is: 'unconfirmed', message: String(error) })

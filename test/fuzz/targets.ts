@@ -81,7 +81,7 @@ function gossip(): (bytes: Uint8Array) => void {
     machine.receive(isDatagram ? withSum(bytes) : bytes, isDatagram ? 'datagram' : 'stream', '6.6.6.6:666', now)
     if (turn % 8 === 0) machine.tick((now += 20))
     let sent = 0
-    const { sends, notices } = machine.drain()
+    const { sends, notices } = machine.takeEffects()
     for (const { via, parts } of sends) {
       const length = parts.reduce((sum, part) => sum + part.length, 0)
       assert.ok(via === 'stream' || length <= defaultConfig.maxDatagramBytes, `a datagram of ${length} bytes`)

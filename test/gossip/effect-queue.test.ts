@@ -11,7 +11,7 @@ t.test('effects are drained once, in the order they were added', async (t) => {
   outbox.link(['a:1'])
   outbox.link(['b:1'])
   outbox.drop('c:1')
-  t.same(outbox.drain(), {
+  t.same(outbox.take(), {
     sends: [
       { to: 'a:1', via: 'datagram', parts: [one, two] },
       { to: 'b:1', via: 'stream', parts: [two] },
@@ -20,13 +20,13 @@ t.test('effects are drained once, in the order they were added', async (t) => {
     links: ['b:1'],
     drops: ['c:1'],
   })
-  t.same(outbox.drain(), { sends: [], notices: [], links: undefined, drops: [] })
+  t.same(outbox.take(), { sends: [], notices: [], links: undefined, drops: [] })
 })
 
 t.test('sent messages are counted by class, and a drain keeps the counts', async (t) => {
   const outbox = new EffectQueue()
   outbox.send('liveness', 'a:1', 'datagram', [new Uint8Array(10)])
-  outbox.drain()
+  outbox.take()
   outbox.send('liveness', 'a:1', 'stream', [new Uint8Array(5)])
   t.same(outbox.sent, {
     news: { messages: 0, bytes: 0 },
@@ -38,7 +38,7 @@ t.test('sent messages are counted by class, and a drain keeps the counts', async
 t.test('notices about other peers overtake the deleted keys of a peer, but its own and `joined` wait', async (t) => {
   tune(t, true, { sliceSteps: 1 })
   const effects = new EffectQueue()
-  const drained = (): string[] => effects.drain().notices.map((notice) => Object.values(notice).join(' '))
+  const drained = (): string[] => effects.take().notices.map((notice) => Object.values(notice).join(' '))
   effects.notifyDeleted('a:1', ['x', undefined, 'y'])
   effects.notify({ kind: 'peer:start', peer: 'a:1' })
   effects.notify({ kind: 'peer:stop', peer: 'b:1', reason: 'failed' })

@@ -325,7 +325,7 @@ t.test('failure and return', async (t) => {
       t.equal(other.gossip.peer(one.name)?.state, 'left')
       t.equal(other.get(one, 'a'), '1', 'its keys are still known')
     }
-    t.equal(one.gossip.nextWake(), Infinity)
+    t.equal(one.gossip.planWake(), Infinity)
   })
 
   for (const size of [2, 3, 5, 16]) {
@@ -810,7 +810,7 @@ long('invalid messages', async (t) => {
       else victim.gossip.receive(sealed(hostile), 'datagram', '6.6.6.6:666', cluster.now)
       if (round % 10 === 0) victim.gossip.tick((cluster.now += random.below(40)))
       fed += hostile.length
-      const effects = victim.gossip.drain()
+      const effects = victim.gossip.takeEffects()
       for (const { via, parts } of effects.sends) {
         const length = parts.reduce((sum, part) => sum + part.length, 0)
         if (via === 'datagram') assert.ok(length <= defaultConfig.maxDatagramBytes)
@@ -859,8 +859,8 @@ t.test('a stopped peer ignores input, and leave throws', async (t) => {
   gossip.linkDown('a:1', 'refused', 1_000)
   gossip.backlog('a:1', 10, 1_000)
   gossip.exchange(1_000)
-  t.same(gossip.drain(), { sends: [], notices: [], links: undefined, drops: [] })
-  t.same([gossip.nextWake(), gossip.name, gossip.incarnation, gossip.peers('all')], [Infinity, '', 0, []])
+  t.same(gossip.takeEffects(), { sends: [], notices: [], links: undefined, drops: [] })
+  t.same([gossip.planWake(), gossip.name, gossip.incarnation, gossip.peers('all')], [Infinity, '', 0, []])
   t.throws(() => gossip.leave(1_000), { code: 'ERR_STOPPED' })
 })
 

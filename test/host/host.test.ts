@@ -42,12 +42,12 @@ function scripted(snapshot?: string) {
       log.push(`tick ${now}`)
       machine.onTick()
     },
-    nextWake: () => machine.wake,
+    planWake: () => machine.wake,
     rest: () => machine.wakeAfterRest,
-    drain: () => {
-      const drained = { ...effects }
+    takeEffects: () => {
+      const collected = { ...effects }
       Object.assign(effects, { sends: [], notices: [], drops: [], links: undefined })
-      return drained
+      return collected
     },
     peer: () => undefined,
     peers: () => ['127.0.0.1:9009'],

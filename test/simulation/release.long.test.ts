@@ -1,3 +1,6 @@
+import { execFile } from 'node:child_process'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
 import t from 'tap'
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { mixedReleases, present, type Release } from '../../simulation/release.js'
@@ -7,7 +10,7 @@ import { dispatch } from '../../simulation/scenarios/dispatch.js'
 import type { Scenario } from '../../simulation/scenarios/scenario.js'
 import { isWell, replay } from '../../simulation/scenarios/shrink.js'
 import { fileMs } from '../fixtures/limits.js'
-import { besideReleases, releasedPackage } from '../fixtures/release.js'
+import { besideReleases, presentPackage, releasedPackage } from '../fixtures/release.js'
 import { defaultSettings } from './fixtures/settings.js'
 
 t.setTimeout(fileMs)
@@ -29,6 +32,14 @@ for (const { version, commit } of besideReleases) {
     }
   }
 }
+
+t.test('the simulator of the latest release runs beside peers of these sources', async (t) => {
+  const command = join(await releasedPackage(), 'dist/lib/cli/main.js')
+  const args = ['simulate', 'chaos', '--seed', '5', '--json', '--beside', await presentPackage(t)]
+  const { stdout } = await promisify(execFile)(process.execPath, [command, ...args])
+  const { converged, violations } = JSON.parse(stdout)
+  t.strictSame({ converged, violations }, { converged: true, violations: [] })
+})
 
 t.test('each start of a peer selects one of two releases at random', (t) => {
   const other: Release = { ...present }

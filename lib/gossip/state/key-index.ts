@@ -273,7 +273,7 @@ export class KeyIndex implements NumberedRows {
   }
 
   /** Ends the index. Its iterations go on in another one, which has got all its keys in their order. */
-  handOver(next: RowNumbers): void {
+  continueIn(next: RowNumbers): void {
     assert(!this.isCompacting, 'an index ends between its compactions')
     const numbering = this.#numbering
     for (; numbering.reached < this.#rowCount; numbering.reached++) if (this.has(numbering.reached)) numbering.keep()

@@ -147,8 +147,8 @@ export class FewKeys implements NumberedRows, RowNumbers {
     return this
   }
 
-  /** See `KeyIndex.handOver`. */
-  handOver(next: RowNumbers): void {
+  /** See `KeyIndex.continueIn`. */
+  continueIn(next: RowNumbers): void {
     for (let i = 0; i < this.rowCount; i++) this.#pool.keys.release(this.firstRow + i)
     this.#pool.size -= this.size
     this.next = next

@@ -391,7 +391,7 @@ export class Table implements TimerOwner {
     if (!isSmall) crossings.fewKeysMax++
     for (const row of this.rows()) columns.moveRow(row, index.add(this.keyAt(row)), this.#columns)
     charge(index.size)
-    this.index.handOver(index.numbering)
+    this.index.continueIn(index.numbering)
     this.index = index
     this.#columns = columns
   }

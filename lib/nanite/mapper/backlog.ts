@@ -66,10 +66,10 @@ export class Backlog<T extends { readonly lane: string }> {
   }
 
   #retry(): void {
-    for (const lane of this.#lanes.values()) this.#drain(lane)
+    for (const lane of this.#lanes.values()) this.#sendAll(lane)
   }
 
-  #drain(lane: Lane<T>): void {
+  #sendAll(lane: Lane<T>): void {
     for (const items of lane) {
       for (const item of items) {
         if (!this.#send(item)) return

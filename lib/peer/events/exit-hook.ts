@@ -12,7 +12,7 @@ export interface ExitingPeer {
    *
    * @param exiting the names of all peers of this process
    */
-  handOver(exiting: ReadonlySet<string>): ExitLoss | undefined
+  flushAtExit(exiting: ReadonlySet<string>): ExitLoss | undefined
 }
 
 const peers = new Set<ExitingPeer>()
@@ -30,7 +30,7 @@ export function unwatchExit(peer: ExitingPeer): void {
 /** Never throws: that would change the exit code, and skip the program's own hooks. */
 function onExit(): void {
   const names = new Set([...peers].map(({ name }) => name))
-  const losses = [...peers].map((peer) => ({ peer, loss: handOver(peer, names) }))
+  const losses = [...peers].map((peer) => ({ peer, loss: flushAtExit(peer, names) }))
   for (const { peer, loss } of losses) {
     try {
       if (loss !== undefined) warn(peer, loss)
@@ -40,9 +40,9 @@ function onExit(): void {
   }
 }
 
-function handOver(peer: ExitingPeer, exiting: ReadonlySet<string>): ExitLoss | undefined {
+function flushAtExit(peer: ExitingPeer, exiting: ReadonlySet<string>): ExitLoss | undefined {
   try {
-    return peer.handOver(exiting)
+    return peer.flushAtExit(exiting)
   } catch {
     return 'writes'
   }

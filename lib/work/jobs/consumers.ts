@@ -57,7 +57,7 @@ export class Consumers {
   readonly #quarantine: QuarantineLine
   readonly #consumers = new Map<LocalService, Consumer>()
   /** Consumers that were withdrawn, and whose jobs have time to finish; each with the promise of its end. */
-  readonly #draining = new Map<Consumer, Promise<void>>()
+  readonly #finishing = new Map<Consumer, Promise<void>>()
 
   constructor(parts: ConsumerParts) {
     this.#parts = parts
@@ -100,10 +100,10 @@ export class Consumers {
    */
   async withdraw(service: LocalService, graceMs: number): Promise<void> {
     this.#retire(service, settleMs)
-    for (const { grace } of this.#drainingOf(service)) grace.shorten(graceMs)
+    for (const { grace } of this.#finishingOf(service)) grace.shorten(graceMs)
     // Without grace, jobs are aborted at once. Otherwise their nested calls would fail first, and cost them attempts.
     if (graceMs === 0) this.abort(service)
-    await this.drained(service)
+    await this.finished(service)
   }
 
   /** Withdraws all consumers without a time limit, because the peer's stop enforces its own. */
@@ -115,10 +115,10 @@ export class Consumers {
     const consumer = this.#consumers.get(service)
     if (consumer === undefined) return
     this.#consumers.delete(service)
-    this.#draining.set(consumer, this.#drain(consumer, storeMs))
+    this.#finishing.set(consumer, this.#finishJobs(consumer, storeMs))
   }
 
-  async #drain(consumer: Consumer, storeMs: number): Promise<void> {
+  async #finishJobs(consumer: Consumer, storeMs: number): Promise<void> {
     const { port, claims, settlement } = this.#parts
     const { grace, running } = consumer
     const waiting = this.#close(consumer)
@@ -140,42 +140,42 @@ export class Consumers {
     const settling = [...running].flatMap(({ isGivenBack, settled }) => (isGivenBack ? [] : (settled ?? [])))
     await grace.wait([...released, ...returned, ...settling], storeMs)
     this.#reportUnstored(consumer)
-    this.#draining.delete(consumer)
+    this.#finishing.delete(consumer)
   }
 
   /** The withdrawn consumers of one service, or of all. */
-  #drainingOf(service?: LocalService): Consumer[] {
-    return [...this.#draining.keys()].filter((consumer) => service === undefined || consumer.service === service)
+  #finishingOf(service?: LocalService): Consumer[] {
+    return [...this.#finishing.keys()].filter((consumer) => service === undefined || consumer.service === service)
   }
 
   /** Whether a job of a withdrawn consumer runs. */
   get isBusy(): boolean {
-    return [...this.#draining.keys()].some(({ running }) => [...running].some(({ isFinished }) => !isFinished))
+    return [...this.#finishing.keys()].some(({ running }) => [...running].some(({ isFinished }) => !isFinished))
   }
 
   /** The time that a withdrawal still gives the jobs of a service; 0 without one. */
   graceLeftMs(service: LocalService): number {
-    return Math.max(0, ...this.#drainingOf(service).map(({ grace }) => grace.leftMs))
+    return Math.max(0, ...this.#finishingOf(service).map(({ grace }) => grace.leftMs))
   }
 
   /** Whether a job of this service runs, or its outcome is being stored. */
   runs(service: LocalService): boolean {
-    return [...this.#consumers.values(), ...this.#draining.keys()].some(
+    return [...this.#consumers.values(), ...this.#finishing.keys()].some(
       (consumer) => consumer.service === service && [...consumer.running].some(({ isGivenBack }) => !isGivenBack),
     )
   }
 
   /** Resolves when the withdrawals of one service, or of all, have ended. A stopped peer waits for none. */
-  async drained(service?: LocalService): Promise<void> {
+  async finished(service?: LocalService): Promise<void> {
     if (!this.#parts.port.isRunning) return
     const waitFor = (consumer: Consumer) =>
-      consumer.grace.wait([this.#draining.get(consumer) as Promise<void>], settleMs)
-    await Promise.all(this.#drainingOf(service).map(waitFor))
+      consumer.grace.wait([this.#finishing.get(consumer) as Promise<void>], settleMs)
+    await Promise.all(this.#finishingOf(service).map(waitFor))
   }
 
   /** Ends the grace of the withdrawals of one service, or of all. */
   abort(service?: LocalService): void {
-    for (const consumer of this.#drainingOf(service)) {
+    for (const consumer of this.#finishingOf(service)) {
       consumer.grace.shorten(0)
       this.#abortJobs(consumer, 'unfinished')
       consumer.onIdle()
@@ -184,7 +184,7 @@ export class Consumers {
 
   /** Resolves when the engine has the outcomes, and the jobs that were given back. */
   withdrawn(): Promise<unknown> {
-    return Promise.all(this.#draining.values())
+    return Promise.all(this.#finishing.values())
   }
 
   /** Aborts the jobs that have a slot, or only those whose handlers have not begun. */
@@ -218,7 +218,7 @@ export class Consumers {
 
   /** The jobs that run here. */
   runningCalls(): JobCall[] {
-    const consumers = [...this.#consumers.values(), ...this.#draining.keys()]
+    const consumers = [...this.#consumers.values(), ...this.#finishing.keys()]
     return consumers.flatMap(({ running }) => [...running].filter(({ isFinished }) => !isFinished))
   }
 
@@ -255,7 +255,7 @@ export class Consumers {
       this.#close(consumer)
       for (const call of consumer.running) call.giveBack(why)
     }
-    for (const consumer of this.#draining.keys()) this.#reportUnstored(consumer)
+    for (const consumer of this.#finishing.keys()) this.#reportUnstored(consumer)
     this.#parts.claims.clear()
   }
 

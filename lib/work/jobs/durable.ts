@@ -172,7 +172,7 @@ export class DurableJobs {
   async stop(graceMs: number): Promise<void> {
     this.isStopping = true
     await this.consumers.withdrawAll(graceMs)
-    await this.consumers.drained()
+    await this.consumers.finished()
     this.#end(new TelepathineError('ERR_STOPPED', 'the dispatcher that was given the queue has stopped'))
   }
 

@@ -32,7 +32,7 @@ export class Server {
   readonly runner: HandlerRunner
   readonly #calls: ActiveCalls
   /** Services being withdrawn. A new service may already have the name of one. */
-  readonly #draining = new Set<LocalService>()
+  readonly #finishing = new Set<LocalService>()
   readonly #port: PeerPort
   readonly #limits: ServerLimits
   readonly #incomingParts: IncomingParts
@@ -73,7 +73,7 @@ export class Server {
     if (head === undefined) return false
     if (session.incoming.get(serial) !== undefined) return true
     const service = this.services.get(head.service)
-    if (service === undefined || service.isDraining || (service.isRetired && session.name !== this.#port.name)) {
+    if (service === undefined || service.isWithdrawn || (service.isRetired && session.name !== this.#port.name)) {
       this.#missedAt = this.#port.clock.now()
       if (service === undefined) this.replies.refuse(session, serial, Refusal.unknown)
       else this.#refuse(service, session, serial, Refusal.draining)
@@ -169,9 +169,9 @@ export class Server {
   // ---- withdrawing services
 
   /** Refuses new calls of a service. Resolves when the admitted ones have finished; aborts them after `graceMs`. */
-  async drain(service: LocalService, graceMs: number): Promise<void> {
-    service.isDraining = true
-    this.#draining.add(service)
+  async finishCalls(service: LocalService, graceMs: number): Promise<void> {
+    service.isWithdrawn = true
+    this.#finishing.add(service)
     if (service.calls.size > 0) {
       await new Promise<void>((resolve) => {
         const cancelTimer = afterLong(this.#port.clock, graceMs, () => this.abort(service))
@@ -181,7 +181,7 @@ export class Server {
         }
       })
     }
-    this.#draining.delete(service)
+    this.#finishing.delete(service)
     if (this.services.get(service.name) === service) this.services.delete(service.name)
   }
 
@@ -220,12 +220,12 @@ export class Server {
 
   /** The services that users' handlers serve, also those being withdrawn. */
   get ofUsers(): LocalService[] {
-    return [...this.services.values(), ...this.#draining].filter(({ isOfLayer }) => !isOfLayer)
+    return [...this.services.values(), ...this.#finishing].filter(({ isOfLayer }) => !isOfLayer)
   }
 
   /** Aborts all calls, and waits for no handler. */
   stop(): void {
-    for (const service of [...this.services.values(), ...this.#draining]) this.abort(service)
+    for (const service of [...this.services.values(), ...this.#finishing]) this.abort(service)
     this.#calls.stop()
   }
 

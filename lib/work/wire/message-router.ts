@@ -230,7 +230,7 @@ export class MessageRouter implements PeerObserver {
     this.#losses.start()
     this.registry.setAlive(this.port.name, true)
     for (const service of this.server.services.values()) {
-      if (service.isDraining) continue
+      if (service.isWithdrawn) continue
       if (!service.isRetired) this.#adverts.renew(service)
       this.#serve(service)
     }

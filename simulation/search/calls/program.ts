@@ -48,7 +48,7 @@ export class CallProgram {
     for (const target of targets) void this.#call({ ...probe, timeout }, { target })
   }
 
-  drain(): Promise<void> {
+  stop(): Promise<void> {
     return this.#work.stop()
   }
 

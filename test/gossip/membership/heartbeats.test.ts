@@ -43,7 +43,7 @@ function digestsOf(cluster: Cluster, peer: Peer): { sentAt: number[]; losing: { 
 /** Runs until a peer has just rested, and could do so again. */
 function untilResting(cluster: Cluster, peer: Peer): void {
   cluster.until(() => {
-    const hasRested = peer.gossip.nextWake() > cluster.now && peer.gossip.rest(cluster.now) !== undefined
+    const hasRested = peer.gossip.planWake() > cluster.now && peer.gossip.rest(cluster.now) !== undefined
     peer.perform()
     return hasRested
   }, 1_000)

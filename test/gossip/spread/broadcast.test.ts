@@ -145,7 +145,7 @@ t.test('an exit repeats over a connection the datagrams that have no receipt, al
     cluster.run(0.01)
   }
   t.equal(other.keys(one).length, 0)
-  const { sends, readers } = one.gossip.handOver(() => true, cluster.now)
+  const { sends, readers } = one.gossip.flushAtExit(() => true, cluster.now)
   one.crash()
   for (const { via, parts } of sends) other.receive(Buffer.concat(parts), via, one.name)
   t.strictSame([readers, other.keys(one).length], [[other.name], 150])
@@ -160,7 +160,7 @@ t.test('an exit names no reader if it cannot repeat all that has no receipt', as
   const readersAfter = (from: number, to: number) => {
     for (let i = from; i < to; i++) one.set(`k${i}`, 'x'.repeat(50_000))
     cluster.run(1)
-    return one.gossip.handOver(() => true, cluster.now).readers
+    return one.gossip.flushAtExit(() => true, cluster.now).readers
   }
   t.strictSame(readersAfter(0, 80), [cluster.peers[1]!.name], 'below 4 MiB')
   t.strictSame(readersAfter(80, 90), [])

@@ -27,7 +27,7 @@ class Office {
   }
 
   sent(): { via: Send['via']; bytes: Uint8Array } | undefined {
-    const [send] = this.home.effects.drain().sends
+    const [send] = this.home.effects.take().sends
     return send && { via: send.via, bytes: new Uint8Array(Buffer.concat(send.parts)) }
   }
 }
@@ -78,7 +78,7 @@ t.test('a datagram opens unchanged, and not with any one byte changed', async ()
   holds(
     fc.property(body, fc.nat(10), fc.nat(), fc.integer({ min: 1, max: 255 }), (body, cut, place, change) => {
       outbox.datagram('news', nameOf(1), [body.subarray(0, cut), body.subarray(cut)])
-      const bytes = new Uint8Array(Buffer.concat(home.effects.drain().sends[0]?.parts ?? []))
+      const bytes = new Uint8Array(Buffer.concat(home.effects.take().sends[0]?.parts ?? []))
       const reader = open(bytes, 'datagram')
       assert.deepEqual(reader?.source.slice(reader.at, reader.end), body)
       bytes[place % bytes.length]! ^= change
