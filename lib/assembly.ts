@@ -185,7 +185,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     const unsent = hasPeers ? host.flushAtExit(exiting) : undefined
     if (!this.earlyEvents.isEmpty) return 'events'
     const isJoining = gossip.hasSeeds && !gossip.hasJoined
-    if (isJoining && gossip.eventVersion > 0 && gossip.hasUnsharedWrites) return 'events'
+    if (isJoining && gossip.lastWrites.eventVersion > 0 && gossip.hasUnsharedWrites) return 'events'
     if ((hasPeers && !isJoining) || !host.isUnshared(this.#name)) return unsent
     return isJoining ? 'writes' : 'unshared'
   }
@@ -225,7 +225,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   cancelStart(): void {
     const { gossip, host } = this
     this.peerPort.startCancelled()
-    const hasEvents = this.earlyEvents.names.some((name) => !gossip.isLayerKey(name))
+    const hasEvents = this.earlyEvents.names.some((name) => !gossip.lastWrites.isLayerKey(name))
     // An incarnation that is still leaving hands over the writes, or reports them.
     const hasWrites = !this.#hasRun && gossip.hasUnsharedWrites
     // At the end of the stop, a `process.exit()` could come before Node.js prints the warning.

@@ -110,8 +110,8 @@ export class Host {
   constructor(parts: HostParts) {
     this.#parts = { ...parts, owner: outsideRequests(parts) }
     const { gossip, transport } = parts
-    this.unsentEvents = new UnsentWrites(gossip, transport, () => gossip.eventVersion)
-    this.#unsentWrites = new UnsentWrites(gossip, transport, () => gossip.writeVersion)
+    this.unsentEvents = new UnsentWrites(gossip, transport, () => gossip.lastWrites.eventVersion)
+    this.#unsentWrites = new UnsentWrites(gossip, transport, () => gossip.lastWrites.losableVersion)
     this.#seeds = new SeedAddresses(parts.addressMap)
     const { snapshot, clock, owner } = this.#parts
     const content = () => ({ incarnation: this.#incarnation, peers: this.#peersToRejoin() })

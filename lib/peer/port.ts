@@ -222,7 +222,7 @@ export class PeerPort {
 
   /** Marks the keys and events with this prefix as a layer's. A stop does not report them as lost writes. */
   ownKeys(prefix: string): void {
-    this.#parts.gossip.layerPrefixes.add(prefix)
+    this.#parts.gossip.lastWrites.layerPrefixes.add(prefix)
   }
 
   /** Lets other peers read {@link PeerPort.startOf} of this peer. Call it before the write that makes them ask. */

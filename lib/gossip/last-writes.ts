@@ -1,0 +1,66 @@
+import type { Member } from './membership/member.js'
+import { isLibrarys, isPresence, Kind } from './state/entry.js'
+
+/** The program's last writes in the own log. A stop and an exit ask whether another peer holds them. */
+export class LastWrites {
+  /** Prefixes of the keys and events that layers of the library write through the public methods. */
+  readonly layerPrefixes = new Set<string>()
+  #anyVersion = 0
+  #eventVersion = 0
+  #losableVersion = 0
+  #losableAt = 0
+
+  /** Version of the last write of any kind; 0: there is none. */
+  get anyVersion(): number {
+    return this.#anyVersion
+  }
+
+  /** The same for the program's events. */
+  get eventVersion(): number {
+    return this.#eventVersion
+  }
+
+  /** The same for the writes that can count as lost. */
+  get losableVersion(): number {
+    return this.#losableVersion
+  }
+
+  /** Whether a key or an event belongs to a layer, and not to the program. */
+  isLayerKey(key: string): boolean {
+    if (this.layerPrefixes.size > 0) for (const prefix of this.layerPrefixes) if (key.startsWith(prefix)) return true
+    return false
+  }
+
+  /** Call it for each new entry of the own log. */
+  wrote(kind: Kind, key: string, version: number, now: number): void {
+    if (kind > Kind.event || (kind < Kind.event && isLibrarys(key))) return
+    this.#anyVersion = version
+    // Deletions, presence and the keys of layers matter only while the peer runs, so they never count as lost writes.
+    if (kind === Kind.tombstone || isPresence(key) || this.isLayerKey(key)) return
+    if (kind === Kind.event) this.#eventVersion = version
+    this.#losableVersion = version
+    this.#losableAt = now
+  }
+
+  /** A new incarnation has numbered the log again, up to `version`. */
+  renumbered(version: number): void {
+    if (this.#anyVersion > 0) this.#anyVersion = version
+    if (this.#eventVersion > 0) this.#eventVersion = version
+    if (this.#losableVersion > 0) this.#losableVersion = version
+  }
+
+  /** A member that left after the write counts as a receiver, because a leaving member sends no confirmation. */
+  areHeldBy({ contact, state }: Member): boolean {
+    return contact.heldVersion >= this.#losableVersion || (state === 'left' && contact.stoppedAt >= this.#losableAt)
+  }
+
+  /** The receipt of a member outlasts the member. */
+  forgot(member: Member): void {
+    if (this.areHeldBy(member)) this.#losableVersion = 0
+  }
+
+  /** The stop has reported what was lost, so the next incarnation does not report it again. */
+  left(): void {
+    this.#eventVersion = this.#losableVersion = 0
+  }
+}
