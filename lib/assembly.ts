@@ -98,7 +98,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     const random = (this.random = settings.random ?? systemRandom())
     const transport = settings.transport ?? new SocketTransport({}, Date.now, clock === systemClock ? pulse : undefined)
     const gossip = (this.gossip = createGossip(settings, random))
-    const seeds = (): string[] => this.host.seeds()
+    const seeds = (): string[] => this.host.seeds.addresses()
     const rejected = this.#rejected.bind(this)
 
     const problems = new Problems(clock, () => this.#name, settings.logger)
@@ -182,7 +182,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   flushAtExit(exiting: ReadonlySet<string>): ExitLoss | undefined {
     const { gossip, host } = this
     const hasPeers = gossip.peers('live').length > 0
-    const unsent = hasPeers ? host.flushAtExit(exiting) : undefined
+    const unsent = hasPeers ? host.unsent.flushAtExit(exiting) : undefined
     if (!this.earlyEvents.isEmpty) return 'events'
     const isJoining = gossip.hasSeeds && !gossip.hasJoined
     if (isJoining && gossip.lastWrites.eventVersion > 0 && gossip.hasUnsharedWrites) return 'events'
@@ -234,7 +234,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
 
   drain(): void {
     this.#http?.drain()
-    this.host.silenceSeedReports()
+    this.host.seeds.silenceSeedReports()
     this.#server?.drain()
   }
 
@@ -309,8 +309,8 @@ export class Assembly implements LifecycleSteps, SharingPeer {
       pulse: this.#pulse,
       problems: peerPort.problems,
       reporter: this.reporter,
-      seeds: () => this.host.seeds(),
-      seedResult: () => this.host.seedResult,
+      seeds: () => this.host.seeds.addresses(),
+      seedResult: () => this.host.seeds.result,
       advertise: (name, value) => peerPort.advertise(name, value),
     })
     peerPort.observe(peerPort.own(Diagnosis, () => diagnosis))

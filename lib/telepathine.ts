@@ -89,7 +89,7 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
     }
     const settings = checkOptions(options)
     this.#parts = new Assembly(this as Telepathine, this.announcer, port, settings, options.metadata)
-    this.#parts.host.seed(seeds)
+    this.#parts.host.seeds.give(seeds)
     if (settings.emitValueOnHeartBeat) {
       let count = 0
       this.every(settings.gossip.heartbeatIntervalMs, () => {
@@ -301,7 +301,7 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
    */
   addPeer(address: string): boolean {
     const { host, name, lifecycle, gossip } = this.#parts
-    const isNew = host.join(address, name)
+    const isNew = host.seeds.add(address, name)
     if (lifecycle.isRunning && !gossip.hasJoined) lifecycle.joinsAgain()
     return isNew
   }

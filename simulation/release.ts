@@ -33,7 +33,7 @@ export async function releaseIn(folder: string): Promise<Release> {
   return withBothNames(Object.assign({}, ...(await Promise.all(files.map(load)))) as Release)
 }
 
-/** Up to 1.5.0, two methods of `Gossip` have other names. The simulator of either release can load the other's class. */
+/** Up to 1.5.0, two methods of `Gossip` have other names. Either release's simulator can load the other's class. */
 function withBothNames(release: Release): Release {
   class Machine extends release.Gossip {}
   const methods = Machine.prototype as unknown as Record<string, unknown>

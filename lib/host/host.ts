@@ -6,22 +6,18 @@ import { createDebug } from '../common/debug.js'
 import { channels } from '../diagnostics.js'
 import type { Notice, Send } from '../gossip/effects.js'
 import { TelepathineError } from '../common/errors.js'
-import type { SeedResult } from '../common/seed-hints.js'
 import type { Pulse } from '../common/time/pulse.js'
 import type { Gossip } from '../gossip/gossip.js'
-import { functionSeed } from '../gossip/joining/seeds.js'
 import { isGossip, kindName } from '../gossip/wire/message.js'
 import { formatAddress } from '../net/address/address.js'
 import { Certificates } from '../net/auth/certificates.js'
 import type { LinkDown, OpenOptions, PortServer, Security, Transport, TransportHandlers } from '../net/transport.js'
 import { awaited, type Clock } from '../common/time/clock.js'
-import { findOwnAddress } from './auto-address.js'
 import { causeOfCustomRejection } from './custom-rejections.js'
-import { hasHostName, SeedAddresses, type SeedFunction } from './seed-addresses.js'
-import { SeedCalls } from './seed-calls.js'
-import { SeedLookups } from './seed-lookups.js'
+import { hasHostName } from './seed-addresses.js'
+import { SeedDiscovery } from './seed-discovery.js'
 import { Snapshot } from './snapshot.js'
-import { UnsentWrites } from './unsent-writes.js'
+import { UnsentLog } from './unsent-log.js'
 
 const log = createDebug('telepathine:host')
 
@@ -83,16 +79,12 @@ const incarnationMax = 2 ** 47
  * of the other peers.
  */
 export class Host {
-  readonly unsentEvents: UnsentWrites
-  readonly #unsentWrites: UnsentWrites
+  readonly seeds: SeedDiscovery
+  readonly unsent: UnsentLog
   readonly #parts: HostParts
-  readonly #seeds: SeedAddresses
   readonly #snapshot: Snapshot | undefined
   /** Peers with a connection, as reported by the transport. Bounded, because dead peers are dropped. */
   readonly #connected = new Set<string>()
-  /** Set while the peer runs. */
-  #lookups: SeedLookups | undefined
-  #calls: SeedCalls | undefined
   /** The address that the first start has found. */
   #foundAddress: string | undefined
   #running = false
@@ -109,34 +101,12 @@ export class Host {
 
   constructor(parts: HostParts) {
     this.#parts = { ...parts, owner: outsideRequests(parts) }
-    const { gossip, transport } = parts
-    this.unsentEvents = new UnsentWrites(gossip, transport, () => gossip.lastWrites.eventVersion)
-    this.#unsentWrites = new UnsentWrites(gossip, transport, () => gossip.lastWrites.losableVersion)
-    this.#seeds = new SeedAddresses(parts.addressMap)
-    const { snapshot, clock, owner } = this.#parts
+    const { gossip, transport, clock, owner, addressMap, snapshot } = this.#parts
+    const failed = (error: Error): void => owner.failed(error)
+    this.seeds = new SeedDiscovery({ gossip, transport, clock, addressMap, kick: () => this.kick(), failed })
+    this.unsent = new UnsentLog({ gossip, transport, clock, links: this })
     const content = () => ({ incarnation: this.#incarnation, peers: this.#peersToRejoin() })
-    this.#snapshot =
-      snapshot === undefined ? undefined : new Snapshot(snapshot, clock, content, (error) => owner.failed(error))
-  }
-
-  /** Sets the seeds that the peer was made with. */
-  seed(seeds: readonly string[] | SeedFunction): void {
-    this.#seeds.give(seeds)
-    if (this.#seeds.hasFunction) this.#parts.gossip.expectSeedFunction()
-  }
-
-  /** Adds an address to join through. Returns false if it is our own or that of a known peer. */
-  join(seed: unknown, name: string): boolean {
-    const address = this.#seeds.add(seed)
-    if (this.#seeds.isOwn(address, name)) return false
-    this.#lookups?.follow(address)
-    const state = this.#parts.gossip.peer(address)?.state
-    if (state === 'alive' || state === 'suspect') return false
-    if (!this.#running) return true
-    // A stopped peer is dialled too, because it may have restarted without knowing any other peer.
-    const added = this.#parts.gossip.join(address, true, this.#parts.clock.now())
-    this.kick()
-    return added && state === undefined
+    this.#snapshot = snapshot === undefined ? undefined : new Snapshot(snapshot, clock, content, failed)
   }
 
   /**
@@ -172,59 +142,20 @@ export class Host {
     this.#running = this.#isListening = true
     gossip.start(name, this.#incarnation, clock.now(), {
       hasNewPort: port === 0,
-      isSeed: () => this.#seeds.includes(name),
-      usesHostNames: () => isNamed || this.#seeds.hasHostName,
+      isSeed: () => this.seeds.includes(name),
+      usesHostNames: () => isNamed || this.seeds.hasHostName,
       rejections: () => owner.rejections?.() ?? 0,
     })
-    for (const seed of new Set([...this.#seeds.of(name), ...this.#knownPeers])) {
-      gossip.join(seed, !this.#seeds.isGiven(seed))
-    }
-    this.#followSeeds(name)
+    this.seeds.start(name, this.#knownPeers)
     this.#perform()
     return name
   }
 
   async #findAddress(port: number, signal: AbortSignal): Promise<string> {
-    const { transport, clock, bind, security } = this.#parts
-    const address = await findOwnAddress({ seeds: this.#seeds, transport, clock, bind, port, signal })
+    const { bind, security } = this.#parts
+    const address = await this.seeds.findOwnAddress(bind, port, signal)
     if (security instanceof Certificates) security.assign(address)
     return address
-  }
-
-  #followSeeds(name: string): void {
-    const { gossip, transport, clock, owner } = this.#parts
-    const busy = { names: false, function: false }
-    const setBusy =
-      (kind: keyof typeof busy) =>
-      (isBusy: boolean): void => {
-        busy[kind] = isBusy
-        gossip.isLookingUp = busy.names || busy.function
-      }
-    const found = (seed: string, addresses: readonly string[]): void => {
-      gossip.listSeed(seed, addresses, clock.now())
-      this.kick()
-    }
-    this.#lookups = new SeedLookups({
-      name,
-      seeds: this.#seeds,
-      transport,
-      clock,
-      isLive: (peer) => gossip.peer(peer)?.state === 'alive',
-      isJoined: (address) => gossip.isJoined(address),
-      busy: setBusy('names'),
-      found,
-    })
-    for (const seed of this.#seeds.of(name)) this.#lookups.follow(seed)
-    if (!this.#seeds.hasFunction) return
-    this.#calls = new SeedCalls({
-      name,
-      seeds: this.#seeds,
-      clock,
-      busy: setBusy('function'),
-      found: (addresses) => found(functionSeed, addresses),
-      failed: (error) => owner.failed(error),
-    })
-    this.#calls.start()
   }
 
   /**
@@ -239,8 +170,7 @@ export class Host {
     if (!this.#running) return []
     this.#knownPeers = this.#peersToRejoin()
     // A peer that stops makes no look-up: the queue behind a seed function may be closed already.
-    this.#lookups?.finish()
-    this.#calls?.finish()
+    this.seeds.finish()
     gossip.beginLeave(clock.now(), clock.now() + timeoutMs)
     gossip.tick(clock.now())
     const left = deferred()
@@ -257,9 +187,7 @@ export class Host {
     gossip.leave(clock.now())
     this.#perform()
     this.#running = false
-    this.#lookups?.stop()
-    this.#calls?.stop()
-    this.#lookups = this.#calls = undefined
+    this.seeds.stop()
     this.#cancelSoon?.()
     this.#cancelTimer?.()
     this.#cancelSoon = this.#cancelTimer = undefined
@@ -277,45 +205,13 @@ export class Host {
   /** Whether the last write has reached no peer, although the seeds name a peer other than `name`. */
   isUnshared(name: string): boolean {
     const { gossip } = this.#parts
-    return gossip.hasUnsharedWrites && this.#namesOther(gossip.seedAddresses ?? this.#seeds.all(), name)
+    return gossip.hasUnsharedWrites && this.seeds.namesOther(name, gossip.seedAddresses)
   }
 
   /** Whether a start could find a peer other than `name`. Only the start reads a seed function or a snapshot. */
   mayFindPeers(name: string): boolean {
-    if (this.#seeds.hasFunction || this.#snapshot !== undefined) return true
-    return this.#namesOther([...this.#seeds.all(), ...this.#knownPeers], name)
-  }
-
-  #namesOther(seeds: readonly string[], name: string): boolean {
-    return seeds.some((seed) => !this.#seeds.isOwn(seed, name) && this.#parts.transport.leadsHere?.(seed) !== true)
-  }
-
-  /**
-   * The process exits: passes the rest of the own log to the system, and delivers no notice. One receiver is enough,
-   * as gossip goes on from there. Returns what is lost all the same.
-   *
-   * @param exiting the peers of this process. They read nothing any more.
-   */
-  flushAtExit(exiting: ReadonlySet<string>): 'events' | 'writes' | undefined {
-    const { gossip, transport, clock } = this.#parts
-    const canFlush = transport.flushAtExit !== undefined
-    if (canFlush && gossip.peers('live').every((peer) => exiting.has(peer))) return undefined
-    if (canFlush) for (const peer of exiting) this.drop(peer)
-    const [losesEvents, losesWrites] = [this.unsentEvents.markForExit(), this.#unsentWrites.markForExit()]
-    const { sends, readers } = canFlush
-      ? gossip.flushAtExit((peer) => this.isConnected(peer), clock.now())
-      : { sends: [] }
-    for (const { to, via, parts } of sends) {
-      if (via === 'datagram') transport.sendDatagram(to, parts)
-      else transport.sendFrame(to, parts)
-    }
-    transport.flushAtExit?.(readers ?? [])
-    if (readers?.some((peer) => transport.backlog(peer) === 0)) return undefined
-    const isTaken = ({ to, via }: Send): boolean =>
-      via === 'stream' ? transport.backlog(to) === 0 : transport.unsent?.(to, via) === undefined
-    const isLogSent = readers === undefined && sends.some(isTaken)
-    if (losesEvents(isLogSent)) return 'events'
-    return readers !== undefined || losesWrites(isLogSent) ? 'writes' : undefined
+    if (this.seeds.hasFunction || this.#snapshot !== undefined) return true
+    return this.seeds.namesOther(name) || this.seeds.namesOther(name, this.#knownPeers)
   }
 
   /** Runs the machine's tasks to their end, a slice in each turn of the event loop. */
@@ -375,8 +271,7 @@ export class Host {
   /** Closes the connections to a peer. */
   drop(peer: string): void {
     this.#parts.transport.drop(peer)
-    this.unsentEvents.forget(peer)
-    this.#unsentWrites.forget(peer)
+    this.unsent.forget(peer)
     this.#connected.delete(peer)
   }
 
@@ -425,25 +320,6 @@ export class Host {
     if (saved) this.#knownPeers = saved.peers
     this.#incarnation = Math.max(Math.floor(clock.wall()), this.#incarnation + 1, last + 1)
     await this.#snapshot?.flush()
-  }
-
-  /** Addresses to join through, except our own. They include those that the seed function lists. */
-  seeds(): string[] {
-    return [...new Set([...this.#seeds.of(this.#parts.gossip.name), ...(this.#calls?.listed ?? [])])]
-  }
-
-  /** Undefined without a seed function, and during a stop. */
-  get seedResult(): SeedResult | undefined {
-    return this.#calls?.isStopping === false ? this.#calls.result : undefined
-  }
-
-  /** A stop has begun, and the peer still runs. */
-  silenceSeedReports(): void {
-    if (this.#calls !== undefined) this.#calls.isStopping = true
-  }
-
-  refreshSeeds(): void {
-    this.#calls?.refresh()
   }
 
   #peersToRejoin(): readonly string[] {
@@ -518,8 +394,7 @@ export class Host {
         if (via === 'datagram') transport.sendDatagram(to, parts)
         else gossip.backlog(to, transport.sendFrame(to, parts), clock.now())
       }
-      this.unsentEvents.sent(sends)
-      this.#unsentWrites.sent(sends)
+      this.unsent.sent(sends)
       if (this.#snapshot && notices.some(isOfMembership)) this.#snapshot.touch()
       if (notices.length > 0) owner.notices(notices)
     } finally {

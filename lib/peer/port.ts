@@ -102,9 +102,9 @@ export interface PortParts {
     isConnected(to: string): boolean
     mayRun(peer: string): Promise<boolean>
     drop(peer: string): void
-    refreshSeeds(): void
     stopListening(): Promise<void>
-    readonly unsentEvents: { mark(): () => boolean }
+    readonly seeds: { refresh(): void }
+    readonly unsent: { readonly events: { mark(): () => boolean } }
   }
   isStarting(): boolean
   awaitsStart(method: string, isWaiting: () => boolean): void
@@ -249,7 +249,7 @@ export class PeerPort {
 
   /** Returns a function that says whether the system has yet to take any of the program's events so far. */
   markEvents(): () => boolean {
-    return this.#parts.host.unsentEvents.mark()
+    return this.#parts.host.unsent.events.mark()
   }
 
   /** When another peer started, on the own clock. */
@@ -335,7 +335,7 @@ export class PeerPort {
 
   /** Calls the seed function ahead of its time, because its result may have changed. */
   refreshSeeds(): void {
-    this.#parts.host.refreshSeeds()
+    this.#parts.host.seeds.refresh()
   }
 
   /** Refuses new TCP connections until the next start. The peer then dials the other peers itself. Never rejects. */

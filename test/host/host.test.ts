@@ -94,8 +94,8 @@ const parts = [Uint8Array.of(1)]
 
 t.test('starts an incarnation, joins through all seeds except itself, and returns its name', async (t) => {
   const { host, taken, never, world } = scripted()
-  t.ok(host.join(':9001', '127.0.0.1:9000'))
-  t.notOk(host.join('localhost:9000', '127.0.0.1:9000'))
+  t.ok(host.seeds.add(':9001', '127.0.0.1:9000'))
+  t.notOk(host.seeds.add('localhost:9000', '127.0.0.1:9000'))
   t.equal(await host.start(9000, never), '127.0.0.1:9000')
   t.strictSame(taken(), [`start 127.0.0.1:9000 ${world.clock.wall()}`, 'join 127.0.0.1:9001'])
 })

@@ -34,7 +34,7 @@ for (const { version, commit } of besideReleases) {
 }
 
 t.test('the simulator of the latest release runs beside peers of these sources', async (t) => {
-  const command = join(await releasedPackage(), 'dist/lib/cli/main.js')
+  const command = join(await releasedPackage(besideReleases.at(-1)!.commit), 'dist/lib/cli/main.js')
   const args = ['simulate', 'chaos', '--seed', '5', '--json', '--beside', await presentPackage(t)]
   const { stdout } = await promisify(execFile)(process.execPath, [command, ...args])
   const { converged, violations } = JSON.parse(stdout)

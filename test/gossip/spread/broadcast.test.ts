@@ -145,10 +145,10 @@ t.test('an exit repeats over a connection the datagrams that have no receipt, al
     cluster.run(0.01)
   }
   t.equal(other.keys(one).length, 0)
-  const { sends, readers } = one.gossip.flushAtExit(() => true, cluster.now)
+  const { sends, plan } = one.gossip.flushAtExit(() => true, cluster.now)
   one.crash()
   for (const { via, parts } of sends) other.receive(Buffer.concat(parts), via, one.name)
-  t.strictSame([readers, other.keys(one).length], [[other.name], 150])
+  t.strictSame([plan, other.keys(one).length], [{ kind: 'awaited', readers: [other.name] }, 150])
 })
 
 t.test('an exit names no reader if it cannot repeat all that has no receipt', async (t) => {
@@ -157,13 +157,13 @@ t.test('an exit names no reader if it cannot repeat all that has no receipt', as
   cluster.cut(one, cluster.peers[1]!)
   one.set('small', '1')
   cluster.run(0.01)
-  const readersAfter = (from: number, to: number) => {
+  const planAfter = (from: number, to: number) => {
     for (let i = from; i < to; i++) one.set(`k${i}`, 'x'.repeat(50_000))
     cluster.run(1)
-    return one.gossip.flushAtExit(() => true, cluster.now).readers
+    return one.gossip.flushAtExit(() => true, cluster.now).plan
   }
-  t.strictSame(readersAfter(0, 80), [cluster.peers[1]!.name], 'below 4 MiB')
-  t.strictSame(readersAfter(80, 90), [])
+  t.strictSame(planAfter(0, 80), { kind: 'awaited', readers: [cluster.peers[1]!.name] }, 'below 4 MiB')
+  t.strictSame(planAfter(80, 90), { kind: 'incomplete' })
 })
 
 for (const peers of [3, 10]) {

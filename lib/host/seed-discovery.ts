@@ -1,0 +1,151 @@
+import type { SeedResult } from '../common/seed-hints.js'
+import type { Clock } from '../common/time/clock.js'
+import type { Gossip } from '../gossip/gossip.js'
+import { functionSeed } from '../gossip/joining/seeds.js'
+import type { Transport } from '../net/transport.js'
+import { findOwnAddress } from './auto-address.js'
+import { SeedAddresses, type SeedFunction } from './seed-addresses.js'
+import { SeedCalls } from './seed-calls.js'
+import { SeedLookups } from './seed-lookups.js'
+
+/** What a {@link SeedDiscovery} uses of its host. */
+interface SeedDiscoveryParts {
+  readonly gossip: Gossip
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly addressMap: Readonly<Record<string, string>>
+  /** Ticks the gossip machine soon. */
+  kick(): void
+  /** The seed function has failed. */
+  failed(error: Error): void
+}
+
+/** Supplies the gossip machine with addresses to join through: the given seeds, and those of DNS or a function. */
+export class SeedDiscovery {
+  readonly #parts: SeedDiscoveryParts
+  readonly #seeds: SeedAddresses
+  /** Set while the peer runs. */
+  #lookups: SeedLookups | undefined
+  #calls: SeedCalls | undefined
+
+  constructor(parts: SeedDiscoveryParts) {
+    this.#parts = parts
+    this.#seeds = new SeedAddresses(parts.addressMap)
+  }
+
+  /** Sets the seeds that the peer was made with. */
+  give(seeds: readonly string[] | SeedFunction): void {
+    this.#seeds.give(seeds)
+    if (this.#seeds.hasFunction) this.#parts.gossip.expectSeedFunction()
+  }
+
+  /** Adds a seed of the peer `name`. Returns false if it is its own address, or that of a known peer. */
+  add(seed: unknown, name: string): boolean {
+    const { gossip, clock } = this.#parts
+    const address = this.#seeds.add(seed)
+    if (this.#seeds.isOwn(address, name)) return false
+    this.#lookups?.follow(address)
+    const state = gossip.peer(address)?.state
+    if (state === 'alive' || state === 'suspect') return false
+    const isRunning = this.#lookups !== undefined
+    if (!isRunning) return true
+    // A stopped peer is dialled too, because it may have restarted without knowing any other peer.
+    const added = gossip.join(address, true, clock.now())
+    this.#parts.kick()
+    return added && state === undefined
+  }
+
+  /** See {@link findOwnAddress}. */
+  findOwnAddress(bind: string, port: number, signal: AbortSignal): Promise<string> {
+    const { transport, clock } = this.#parts
+    return findOwnAddress({ seeds: this.#seeds, transport, clock, bind, port, signal })
+  }
+
+  /** The machine has started as `name`. It joins through the seeds, and through the peers of a former incarnation. */
+  start(name: string, knownPeers: readonly string[]): void {
+    const { gossip, transport, clock } = this.#parts
+    const seeds = this.#seeds
+    for (const seed of new Set([...seeds.of(name), ...knownPeers])) gossip.join(seed, !seeds.isGiven(seed))
+    const busy = { names: false, function: false }
+    const setBusy = (kind: keyof typeof busy, isBusy: boolean): void => {
+      busy[kind] = isBusy
+      gossip.isLookingUp = busy.names || busy.function
+    }
+    const found = (seed: string, addresses: readonly string[]): void => {
+      gossip.listSeed(seed, addresses, clock.now())
+      this.#parts.kick()
+    }
+    this.#lookups = new SeedLookups({
+      name,
+      seeds,
+      transport,
+      clock,
+      isLive: (peer) => gossip.peer(peer)?.state === 'alive',
+      isJoined: (address) => gossip.isJoined(address),
+      busy: (isBusy) => setBusy('names', isBusy),
+      found,
+    })
+    for (const seed of seeds.of(name)) this.#lookups.follow(seed)
+    if (!seeds.hasFunction) return
+    this.#calls = new SeedCalls({
+      name,
+      seeds,
+      clock,
+      busy: (isBusy) => setBusy('function', isBusy),
+      found: (addresses) => found(functionSeed, addresses),
+      failed: (error) => this.#parts.failed(error),
+    })
+    this.#calls.start()
+  }
+
+  /** Calls the seed function now. */
+  refresh(): void {
+    this.#calls?.refresh()
+  }
+
+  /** A stop has begun. The peer still runs, but the queue behind a seed function may be closed already. */
+  silenceSeedReports(): void {
+    if (this.#calls !== undefined) this.#calls.isStopping = true
+  }
+
+  /** Begins no further look-up or call. Pending results are still used. */
+  finish(): void {
+    this.#lookups?.finish()
+    this.#calls?.finish()
+  }
+
+  stop(): void {
+    this.#lookups?.stop()
+    this.#calls?.stop()
+    this.#lookups = this.#calls = undefined
+  }
+
+  /** Addresses to join through, except the own. They include those that the seed function lists. */
+  addresses(): string[] {
+    return [...new Set([...this.#seeds.of(this.#parts.gossip.name), ...(this.#calls?.listed ?? [])])]
+  }
+
+  /** Undefined without a seed function, and during a stop. */
+  get result(): SeedResult | undefined {
+    return this.#calls?.isStopping === false ? this.#calls.result : undefined
+  }
+
+  get hasFunction(): boolean {
+    return this.#seeds.hasFunction
+  }
+
+  /** Whether a seed has had a host name other than `localhost`. */
+  get hasHostName(): boolean {
+    return this.#seeds.hasHostName
+  }
+
+  /** Whether the peer `name` is one of its own seeds. */
+  includes(name: string): boolean {
+    return this.#seeds.includes(name)
+  }
+
+  /** Whether any of `addresses` leads to a peer other than `name`. They default to the given and added seeds. */
+  namesOther(name: string, addresses: readonly string[] = this.#seeds.all()): boolean {
+    return addresses.some((seed) => !this.#seeds.isOwn(seed, name) && this.#parts.transport.leadsHere?.(seed) !== true)
+  }
+}
