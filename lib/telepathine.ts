@@ -12,7 +12,7 @@ import type { SeedFunction } from './host/seed-addresses.js'
 import type { Counter } from './maps/counter.js'
 import type { SharedMap, SharedMapOptions } from './maps/map.js'
 import type { Presence } from './maps/presence.js'
-import { parseAddress } from './net/address/address.js'
+import { parseAddress, parsePort } from './net/address/address.js'
 import type { CertificateOptions } from './net/auth/certificates.js'
 import { Keyring } from './net/auth/keyring.js'
 import { Emitter } from './peer/events/emitter.js'
@@ -73,22 +73,20 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   readonly #parts: Assembly
 
   /**
-   * @param port for both TCP and UDP, 0 to 65535; 0 takes any free port
+   * @param port for both TCP and UDP, 0 to 65535, as a number or a string of digits; 0 takes any free port
    * @param seeds addresses of other peers: `host:port`, `:port` (this machine) or `[v6]:port`. The peer retries them
    * for as long as it runs, and ignores its own address. A host name stands for all of its addresses, and a
    * {@link SeedFunction} for those that it returns.
    * @throws TelepathineError `ERR_PORT`, `ERR_ADDRESS`, `ERR_OPTION`
    */
-  constructor(port: number, seeds: readonly string[] | SeedFunction = [], options: TelepathineOptions = {}) {
+  constructor(port: number | string, seeds: readonly string[] | SeedFunction = [], options: TelepathineOptions = {}) {
     super()
-    if (!Number.isInteger(port) || port < 0 || port > 65_535) {
-      throw refuse('port', port, 'an integer from 0 to 65535', 'ERR_PORT')
-    }
+    const portNumber = parsePort(port)
     if (!Array.isArray(seeds) && typeof seeds !== 'function') {
       throw refuse('seeds', seeds, 'an array of addresses, or a function that returns one', 'ERR_ADDRESS')
     }
     const settings = checkOptions(options)
-    this.#parts = new Assembly(this as Telepathine, this.announcer, port, settings, options.metadata)
+    this.#parts = new Assembly(this as Telepathine, this.announcer, portNumber, settings, options.metadata)
     this.#parts.host.seeds.give(seeds)
     if (settings.emitValueOnHeartBeat) {
       let count = 0

@@ -15,8 +15,20 @@ async function pair(seed = 1, options: TelepathineOptions = {}) {
   return { world, a, b }
 }
 
+t.test('a port may be a string of digits, but no other string', async (t) => {
+  const ports = ['0', '9000', '09000', '65535'].map((port) => new Telepathine(port).port)
+  t.strictSame(ports, [0, 9_000, 9_000, 65_535])
+  for (const port of ['', ' 9000', '9000\n', '65536', '-1', '+1', '1e3', '0x50', '80.0', ':9000', '９０', '/a.sock']) {
+    const message = `port must be an integer from 0 to 65535, got ${JSON.stringify(port)}`
+    t.throws(() => new Telepathine(port), { code: 'ERR_PORT', message })
+  }
+  const peer = await new Telepathine('0').start().ready()
+  t.ok(peer.port > 0, 'the system has chosen a port')
+  await peer.stop()
+})
+
 t.test('the constructor refuses an invalid port, seed or option, and names it', async (t) => {
-  for (const port of [-1, 65_536, 1.5, NaN, '9000', null, undefined]) {
+  for (const port of [-1, 65_536, 1.5, NaN, null, undefined, ['9000'], 9000n]) {
     t.throws(() => new Telepathine(port as number), { code: 'ERR_PORT' }, String(port))
   }
   for (const seed of [':', '127.0.0.1:', 'nonsense', '1.2.3.4:99999', '', 5]) {

@@ -6,7 +6,7 @@ import { describe } from '../common/arguments.js'
 import { systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import { parseSeed } from '../host/seed-addresses.js'
-import { parseAddress } from '../net/address/address.js'
+import { parseAddress, parsePort } from '../net/address/address.js'
 import { checkOptions } from '../peer/option-checks.js'
 import type { TelepathineOptions } from '../peer/options.js'
 import { portOf } from '../peer/port.js'
@@ -87,19 +87,20 @@ export class Servent extends EventEmitter {
    * Binds a port for both TCP and UDP; 0, the default, chooses a free one. Then emits `listening`, or `error` if that
    * fails. After an error `listen` may be called again.
    *
+   * @param port a number or a string of digits
    * @param host the address that others dial. Default: the option `address`, otherwise `127.0.0.1`, which cannot be
    * reached from the network
    * @param callback called when the servent listens
    * @throws TelepathineError `ERR_BUSY` if it listens or binds already; `ERR_PORT`, `ERR_ADDRESS`
    */
-  listen(port?: number, host?: string, callback?: () => unknown): this
+  listen(port?: number | string, host?: string, callback?: () => unknown): this
   /** As above. */
-  listen(port?: number, callback?: () => unknown): this
-  listen(port = 0, host?: string | (() => unknown), callback?: () => unknown): this {
+  listen(port?: number | string, callback?: () => unknown): this
+  listen(port: number | string = 0, host?: string | (() => unknown), callback?: () => unknown): this {
     if (typeof host === 'function') return this.listen(port, undefined, host)
     if (this.#mesh !== undefined) throw new TelepathineError('ERR_BUSY', 'already listening; call close() first')
     const given = this.#givenPeer
-    if (given !== undefined && port !== 0 && port !== given.port) {
+    if (given !== undefined && ![0, given.port].includes(parsePort(port))) {
       throw new TelepathineError('ERR_PORT', `port must be that of the peer, ${given.port}, got ${port}`)
     }
     const mesh = new ServentMesh(given ?? this.#createTelepathine(port, host), this.#meshHandlers)
@@ -116,7 +117,7 @@ export class Servent extends EventEmitter {
    * @param host default: `127.0.0.1`
    * @throws TelepathineError `ERR_ADDRESS`
    */
-  connect(port: number, host = '127.0.0.1'): this {
+  connect(port: number | string, host = '127.0.0.1'): this {
     this.addPeer(host.includes(':') ? `[${host.replace(/^\[|\]$/g, '')}]:${port}` : `${host}:${port}`)
     return this
   }
@@ -253,7 +254,7 @@ export class Servent extends EventEmitter {
     return super.once(event, listener as (...values: unknown[]) => void)
   }
 
-  #createTelepathine(port: number, host: string | undefined): Telepathine {
+  #createTelepathine(port: number | string, host: string | undefined): Telepathine {
     const options = host === undefined ? this.#options : { ...this.#options, address: host }
     const telepathine = new Telepathine(port, [...this.#seeds], options)
     // Errors before that reject ready().

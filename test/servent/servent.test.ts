@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import t from 'tap'
-import { type ErrorCode, errorCodes, TelepathineError } from '../../lib/index.js'
+import { type ErrorCode, errorCodes, Telepathine, TelepathineError } from '../../lib/index.js'
 import { type Peer, Servent, type WorkerCallback } from '../../lib/servent/index.js'
 import { encodeEvent } from '../../lib/servent/event.js'
 import { Dispatcher, RemoteError } from '../../lib/work/index.js'
@@ -560,6 +560,17 @@ t.test('options are either those of a peer or an existing peer', async (t) => {
   t.throws(() => new Servent().connect(0), { code: 'ERR_ADDRESS' })
   t.throws(() => new Servent({ peer }).listen(1), { code: 'ERR_PORT' })
   t.throws(() => nodes.servent(0).listen(), { code: 'ERR_BUSY' })
+})
+
+t.test('listen takes a string of digits, also for the port of a given peer', async (t) => {
+  const peer = await new Telepathine(0).start().ready()
+  t.teardown(() => peer.stop())
+  t.throws(() => new Servent({ peer }).listen('1'), { code: 'ERR_PORT', message: /that of the peer/ })
+  const given = new Servent({ peer }).listen(String(peer.port))
+  const own = new Servent().listen('0').connect(String(peer.port))
+  await new Promise((resolve) => peer.once('peer:start', resolve))
+  t.equal(peer.livePeers().length, 1)
+  await Promise.all([given.close(), own.close()])
 })
 
 t.test('stopping the peer closes its servent', async (t) => {

@@ -1,6 +1,6 @@
 import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
-import { describe } from '../../common/arguments.js'
+import { describe, refuse } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
 
 /** The address of a socket. */
@@ -24,6 +24,16 @@ export function parseAddress(text: unknown, portMin: 0 | 1 = 0): Address {
     throw invalid('address', `host:port, :port or [v6]:port with a port from ${portMin} to 65535`, text)
   }
   return { host, port }
+}
+
+/**
+ * Checks a port to listen on. A string of digits counts as its number, because ports often come from the environment.
+ * @throws TelepathineError `ERR_PORT`
+ */
+export function parsePort(given: unknown): number {
+  const port = typeof given === 'string' && /^\d+$/.test(given) ? Number(given) : given
+  if (typeof port === 'number' && Number.isInteger(port) && port >= 0 && port <= 65_535) return port
+  throw refuse('port', given, 'an integer from 0 to 65535', 'ERR_PORT')
 }
 
 /** Formats an address with a canonical host: `127.0.0.1:9000`, `[::1]:9000`. */
