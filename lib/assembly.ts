@@ -309,8 +309,8 @@ export class Assembly implements LifecycleSteps, SharingPeer {
       pulse: this.#pulse,
       problems: peerPort.problems,
       reporter: this.reporter,
-      seeds: () => this.host.seeds.addresses(),
-      seedResult: () => this.host.seeds.result,
+      seeds: this.host.seeds,
+      isReal: peerPort.isReal,
       advertise: (name, value) => peerPort.advertise(name, value),
     })
     peerPort.observe(peerPort.own(Diagnosis, () => diagnosis))

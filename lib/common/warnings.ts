@@ -134,7 +134,7 @@ export class Reporter {
 
   #write(report: Report): void {
     this.#sink.log(report)
-    if (report.isHeard !== true && (report.lost !== undefined || isFirst(printed, report.subject))) print(report)
+    if (report.isHeard !== true && (report.lost !== undefined || isFirst(printed, report.subject))) printWarning(report)
   }
 }
 
@@ -214,8 +214,8 @@ export function countOf({ code, lost, count = 1 }: Report): string {
   return lost === undefined ? `(${code})` : `(${code}, lost ${lost}: ${count})`
 }
 
-/** Escapes control characters, because an error's text may quote an input. */
-function print(report: Report): void {
+/** Prints a process warning, and counts nothing. Escapes control characters, because a text may quote an input. */
+export function printWarning(report: Report): void {
   const { code, lost, error } = report
   if (error === undefined) {
     const text = escapedLines(textOf({ ...report, detail: report.detail && escaped(report.detail) }))

@@ -125,6 +125,12 @@ export class SeedDiscovery {
     return [...new Set([...this.#seeds.of(this.#parts.gossip.name), ...(this.#calls?.listed ?? [])])]
   }
 
+  /** The addresses that a seed stands for: those of its host name, otherwise the seed itself. */
+  addressesOf(seed: string): readonly string[] {
+    const isPeer = this.#parts.gossip.peer(seed) !== undefined
+    return isPeer ? [seed] : (this.#lookups?.addressesOf(seed) ?? [seed])
+  }
+
   /** Undefined without a seed function, and during a stop. */
   get result(): SeedResult | undefined {
     return this.#calls?.isStopping === false ? this.#calls.result : undefined
@@ -146,6 +152,11 @@ export class SeedDiscovery {
 
   /** Whether any of `addresses` leads to a peer other than `name`. They default to the given and added seeds. */
   namesOther(name: string, addresses: readonly string[] = this.#seeds.all()): boolean {
-    return addresses.some((seed) => !this.#seeds.isOwn(seed, name) && this.#parts.transport.leadsHere?.(seed) !== true)
+    return addresses.some((seed) => !this.isOwn(seed, name))
+  }
+
+  /** Whether an address leads to this peer, as its name or a dial shows. */
+  isOwn(address: string, name: string): boolean {
+    return this.#seeds.isOwn(address, name) || this.#parts.transport.leadsHere?.(address) === true
   }
 }

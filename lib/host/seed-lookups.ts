@@ -59,6 +59,11 @@ export class SeedLookups {
     if (!this.#pending.has(seed) && !this.#parts.isLive(seed)) void this.#lookUp(seed, target.host, target.port)
   }
 
+  /** The latest addresses of a seed's host name. Undefined if it is not looked up. */
+  addressesOf(seed: string): readonly string[] | undefined {
+    return this.#listed.get(seed) ?? (this.#unlisted.has(seed) ? [] : undefined)
+  }
+
   #lookAgain(): void {
     const { name, seeds, clock } = this.#parts
     this.#cancelTimer = clock.after(missingEveryMs, () => this.#lookAgain())

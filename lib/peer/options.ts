@@ -126,7 +126,8 @@ export interface TelepathineOptions {
   snapshot?: string | undefined
   /**
    * Receives a line with cause and remedy when a problem begins, and one when it is over: `console`, or a logger of
-   * pino or winston. Default: none, and problems show only in metrics, commands and the dashboard.
+   * pino or winston. Default: none, and problems show only in metrics, commands and the dashboard. But a peer
+   * that reaches none of its seeds in its first 10 s then prints one warning, unless it is one of them.
    */
   logger?: Logger | undefined
   /** Clock, for tests. Default: the system's. */

@@ -1,5 +1,6 @@
 import type { RejectionCause } from '../../common/pure/rejection-cause.js'
 import type { Pulse } from '../../common/time/pulse.js'
+import { printWarning } from '../../common/warnings.js'
 import type { Notice } from '../../gossip/effects.js'
 import type { LinkDown } from '../../net/transport.js'
 import type { Problem } from '../health/problems.js'
@@ -15,6 +16,8 @@ import { StandstillCheck } from './standstill.js'
 /** What a {@link Diagnosis} uses of its peer. */
 export interface DiagnosisParts extends CheckParts {
   readonly pulse: Pulse
+  /** False for a simulated peer. */
+  readonly isReal: boolean
   /** See `PeerPort.advertise`. */
   advertise(name: string, value: Uint8Array | undefined): boolean
 }
@@ -44,6 +47,7 @@ export class Diagnosis {
   readonly #reported = new Map<string, readonly Problem[]>()
   #publishedRevision = 0
   #isAdvertised = false
+  #hasWarnedOfSeeds = false
   /** Set while the peer runs. */
   #checks: Checks | undefined
   #cancel: (() => void) | undefined
@@ -116,6 +120,7 @@ export class Diagnosis {
 
   /** A message or connection was refused, at either end. */
   rejected(address: string, reason: string, cause: RejectionCause): void {
+    this.#checks?.seeds.rejected(address, reason)
     this.#checks?.refusals.add(address, reason, cause)
   }
 
@@ -164,6 +169,7 @@ export class Diagnosis {
       this.#stalled(stillMs, now)
     } else {
       checks?.seeds.check(checkMs)
+      this.#warnOfSeeds()
       checks?.paths.check(checkMs)
       checks?.standstill.check(checkMs)
       checks?.limits.check(now)
@@ -171,6 +177,15 @@ export class Diagnosis {
       problems.expire()
     }
     this.#publish()
+  }
+
+  /** Without a logger, a wrong seed would be silent. Metrics and the dashboard have it as a problem already. */
+  #warnOfSeeds(): void {
+    if (this.#hasWarnedOfSeeds || !this.#parts.isReal || this.#parts.problems.hasLogger) return
+    const warning = this.#checks?.seeds.warning()
+    if (warning === undefined) return
+    this.#hasWarnedOfSeeds = true
+    printWarning(warning)
   }
 
   /** Time since this process was last seen running. */

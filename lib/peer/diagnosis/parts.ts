@@ -12,16 +12,20 @@ export interface CheckParts {
   readonly transport: Transport
   readonly problems: Problems
   readonly reporter: Reporter
-  /** Undefined without a seed function, and during a stop. */
-  seedResult(): SeedResult | undefined
-  /** Seeds, without this peer's own address. */
-  seeds(): readonly string[]
+  /** The `SeedDiscovery` of the peer, which this folder cannot import. */
+  readonly seeds: {
+    readonly result: SeedResult | undefined
+    addresses(): readonly string[]
+    addressesOf(seed: string): readonly string[]
+    includes(name: string): boolean
+    isOwn(address: string, name: string): boolean
+  }
 }
 
 /** A condition that is checked each second is over when it has not shown for this long. */
 export const conditionLastsMs = 3_000
 
 /** Names the first few: `a, b, c and 2 more`. */
-export function firstFew(texts: readonly string[]): string {
-  return `${texts.slice(0, 3).join(', ')}${texts.length > 3 ? ` and ${texts.length - 3} more` : ''}`
+export function firstFew(texts: readonly string[], count = 3): string {
+  return `${texts.slice(0, count).join(', ')}${texts.length > count ? ` and ${texts.length - count} more` : ''}`
 }

@@ -1,13 +1,17 @@
 import { dropOldest } from '../../common/pure/bounded.js'
+import type { Report } from '../../common/warnings.js'
 import type { StopReason } from '../../gossip/effects.js'
-import { familyOf, parseAddress } from '../../net/address/address.js'
 import type { LinkDown } from '../../net/transport.js'
 import { eventLastsMs, type Finding } from '../health/problems.js'
 import { type CheckParts, conditionLastsMs, firstFew } from './parts.js'
 
 /** Peers that start together find each other within two look-ups of their seeds. */
 const patienceMs = 12_000
+/** A peer that has met no other for so long probably has a wrong seed. */
+const unmetMs = 10_000
 const failuresMax = 64
+/** Most addresses that a warning names. */
+const namedMax = 16
 
 /** Finds that a peer is alone although it has seeds, or that its queue lists it never or twice. */
 export class SeedCheck {
@@ -15,6 +19,9 @@ export class SeedCheck {
   readonly #live = new Set<string>()
   /** How the latest dial of each address ended. */
   readonly #failures = new Map<string, LinkDown>()
+  /** Why the handshake with an address has failed, at either end. */
+  readonly #rejections = new Map<string, string>()
+  #hasMet = false
   /** The last peer of a cluster that stops has no problem. */
   #wasLeft = false
   #aloneMs = 0
@@ -26,7 +33,9 @@ export class SeedCheck {
 
   met(peer: string): void {
     this.#live.add(peer)
+    this.#hasMet = true
     this.#failures.clear()
+    this.#rejections.clear()
   }
 
   lost(peer: string, reason: StopReason): void {
@@ -47,6 +56,29 @@ export class SeedCheck {
     dropOldest(this.#failures, failuresMax)
   }
 
+  rejected(address: string, reason: string): void {
+    if (this.#live.size > 0) return
+    this.#rejections.set(address, reason)
+    dropOldest(this.#rejections, failuresMax)
+  }
+
+  /** The warning for a peer that has met no other. None if it has no seeds or is one of them, as a first peer is. */
+  warning(): Report | undefined {
+    if (this.#hasMet || this.#aloneMs < unmetMs) return undefined
+    const { gossip, seeds } = this.#parts
+    const addresses = seeds.addresses().flatMap((seed) => [seed, ...seeds.addressesOf(seed)])
+    if (seeds.includes(gossip.name) || addresses.some((address) => seeds.isOwn(address, gossip.name))) return undefined
+    const failures = [...(seeds.result === 'failed' ? ['the seed function (fails or hangs)'] : []), ...this.#silent()]
+    if (failures.length === 0) return undefined
+    return {
+      code: 'ERR_ADDRESS',
+      subject: 'seeds',
+      cause: `${gossip.name} has met no other peer for ${unmetMs / 1_000} s, and keeps trying its seeds`,
+      detail: firstFew(failures, namedMax),
+      remedy: 'check that a peer has started there, with that address and the same options cluster, network and tls',
+    }
+  }
+
   check(passedMs: number): void {
     const { problems } = this.#parts
     const isAlone = this.#live.size === 0 && !this.#wasLeft
@@ -61,7 +93,7 @@ export class SeedCheck {
 
   #checkListing(passedMs: number, isAlone: boolean): void {
     const { gossip, reporter } = this.#parts
-    const result = this.#parts.seedResult()
+    const result = this.#parts.seeds.result
     this.#mislistedMs = result === 'unlisted' || result === 'shared' ? this.#mislistedMs + passedMs : 0
     // The warning stays a problem only while the peer is alone.
     if ((isAlone ? this.#mislistedMs % (eventLastsMs / 2) : this.#mislistedMs) !== passedMs) return
@@ -92,7 +124,7 @@ export class SeedCheck {
           'that firewalls pass TCP and UDP, and that the MTU fits the path',
       }
     }
-    const result = this.#parts.seedResult()
+    const result = this.#parts.seeds.result
     if (result === 'failed') {
       return { cause: 'the seed function fails or hangs, and this peer is alone', remedy: 'see the event error' }
     }
@@ -105,21 +137,17 @@ export class SeedCheck {
 
   /** The seeds and their addresses, each with what is known of its silence. */
   #silent(): string[] {
-    const { gossip, transport } = this.#parts
-    const seeds = this.#parts.seeds()
-    const listed = gossip.listedAddresses
-    const others = listed.filter((address) => address !== gossip.name)
-    // a name that lists only this peer stands for a cluster of one
-    if (listed.length > 0 && others.length === 0 && seeds.length <= 1) return []
-    return [...new Set([...others, ...seeds])].flatMap((address) => {
-      if (transport.leadsHere?.(address) === true) return []
-      // names of known peers and those from a function are not looked up
-      const isLookedUp = transport.addressesOf !== undefined && !gossip.peer(address) && !listed.includes(address)
-      if (isLookedUp && familyOf(parseAddress(address).host) === 0) {
-        if (listed.length === 0) return `${address} (the name has no address in DNS)`
-        if (others.length > 0) return []
-      }
-      return `${address} (${this.#failures.get(address) === 'refused' ? 'nothing listens there' : 'no answer'})`
+    const { gossip, seeds } = this.#parts
+    return seeds.addresses().flatMap((seed) => {
+      const addresses = seeds.addressesOf(seed)
+      if (addresses.length === 0) return `${seed} (the name has no address in DNS)`
+      return addresses
+        .filter((address) => !seeds.isOwn(address, gossip.name))
+        .map((address) => {
+          const isClosed = this.#failures.get(address) === 'refused'
+          const why = isClosed ? 'nothing listens there' : (this.#rejections.get(address) ?? 'no answer')
+          return `${address === seed ? seed : `${seed} at ${address}`} (${why})`
+        })
     })
   }
 }

@@ -111,6 +111,26 @@ t.test('a peer reports seeds that do not answer, until one does', async (t) => {
   await world.stop()
 })
 
+t.test('a silent seed is named as it was given, and DNS is blamed only for a name that was looked up', async (t) => {
+  const world = new World()
+  const local = member(world, 9_001, ['localhost:9000'])
+  const named = member(world, 9_002, ['app.internal:9000', 'typo.internal:9000'])
+  named.transport.addressesOf = async (host?: string) => (host === 'app.internal' ? ['127.0.0.1'] : [])
+  await world.run(20_000)
+  t.match(local.log.warnings, [/alone: localhost:9000 \(nothing listens there\);/])
+  t.match(named.log.warnings, [/alone: app.internal:9000 at 127.0.0.1:9000 \(nothing .*, typo.internal:9000 .* DNS\);/])
+  await world.stop()
+})
+
+t.test('a simulated peer prints no warning about its seeds', async (t) => {
+  const world = new World()
+  // With HTTP it looks for problems, also without a logger.
+  const peer = await world.peer(9_001, [':9000'], { http: true }).start().ready()
+  t.strictSame(await warningsOf(() => world.run(20_000)), [])
+  t.equal(portOf(peer).problems.counts.seeds, 1)
+  await world.stop()
+})
+
 t.test('a peer whose seeds name only itself is quiet, also when it stops after a write', async (t) => {
   for (const seeds of [[':9000'], () => [':9000'], () => ['self.internal:9000']]) {
     const world = new World()

@@ -1,0 +1,52 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import t from 'tap'
+import { type SeedFunction, Telepathine, type TelepathineOptions } from '../../../lib/index.js'
+import { fileMs } from '../../fixtures/limits.js'
+import { until } from '../../fixtures/until.js'
+import { warningsOf } from '../../fixtures/warnings.js'
+import { Logged } from '../fixtures/logged.js'
+
+t.setTimeout(fileMs)
+
+t.test('without a logger, a peer that meets no other warns once, with its seeds and why they fail', async (t) => {
+  const start = (seeds: string[] | SeedFunction, options?: TelepathineOptions) => {
+    const peer = new Telepathine(0, seeds, options)
+    t.teardown(() => peer.stop())
+    return peer.start().ready()
+  }
+  const web = createServer().listen(0, '127.0.0.1')
+  t.teardown(() => web.close())
+  await once(web, 'listening')
+  const { port } = web.address() as AddressInfo
+  // The web server holds the port on another address only.
+  const closed = `127.0.0.2:${port}`
+  const expected: string[] = []
+  const expect = ({ name }: Telepathine, failures: string) =>
+    expected.push(`${name} has met no other peer for 10 s, and keeps trying its seeds: ${failures}`)
+
+  const warnings = await warningsOf(async () => {
+    const foreign = await start([], { cluster: 'other' })
+    const locked = await start([], { network: 'a'.repeat(32) })
+    expect(await start([closed]), `${closed} (nothing listens there)`)
+    expect(await start(() => [closed]), `${closed} (nothing listens there)`)
+    expect(await start(() => new Promise(() => {})), 'the seed function (fails or hangs)')
+    expect(await start([locked.name], { network: 'b'.repeat(32) }), `${locked.name} (no network key in common)`)
+    expect(
+      await start([`:${port}`, foreign.name]),
+      `127.0.0.1:${port} (not a peer), ${foreign.name} (of cluster "other", not "telepathine")`,
+    )
+
+    // These stay quiet: a peer without seeds, one that is a seed, and one that has met another.
+    await start(() => [])
+    const seed = await start([closed])
+    seed.addPeer(`localhost:${seed.port}`)
+    await start([closed, (await start([])).name])
+    // A logger gets its line two checks after the warnings, so a repeated warning would show.
+    const logger = new Logged()
+    await start([closed], { logger })
+    await until(() => logger.warnings.some((line) => line.includes('no seed answers')))
+  })
+  t.strictSame(warnings.map((text) => text.replace(/; check that .*/, '')).sort(), expected.sort())
+})
