@@ -25,7 +25,7 @@ const examples: Record<string, RegExp[]> = {
     /reads somevalue, keys somekey,somekey2/,
     /on expired: somekey2 of (\S+)/,
   ],
-  events: [/a received eventname = eventdata from \S+:\d+/, /b received reply = thank you from/],
+  events: [/^a received order:new .*\na received order:paid .*\nb received reply = thank you from \S+\n$/],
   believe: [
     /b before: undefined/,
     /b believes \S+ that x = y/,

@@ -6,13 +6,10 @@ import { Telepathine } from '../../lib/index.js'
 const a = await new Telepathine(0).start().ready()
 const b = new Telepathine(0, [a.name])
 
-a.hearOnce('eventname', (data, fromPeer) => {
-  console.log('a received eventname =', data, 'from', fromPeer)
-  a.say('reply', 'thank you')
-})
-
-a.hear('*', function (data, fromPeer) {
-  console.log('a received', this.event, '=', data, 'from', fromPeer)
+// `*` stands for one segment of an event's name.
+a.hear('order:*', (order, fromPeer, event) => {
+  console.log('a received', event, '=', order, 'from', fromPeer)
+  if (event === 'order:paid') a.say('reply', 'thank you')
 })
 
 b.hearOnce('reply', async (data, fromPeer) => {
@@ -21,7 +18,10 @@ b.hearOnce('reply', async (data, fromPeer) => {
   await a.stop()
 })
 
-// b publishes this before it knows any other peer. Peers that it finds within the event's lifetime, 20 s by default,
-// still receive it.
-b.on('start', () => b.say('eventname', 'eventdata'))
+// b publishes these before it knows any other peer. Peers that it finds within an event's lifetime, 20 s by default,
+// still receive them.
+b.on('start', () => {
+  b.say('order:new', { item: 'tea' })
+  b.say('order:paid', { cents: 320 })
+})
 b.start()
