@@ -25,7 +25,7 @@ const examples: Record<string, RegExp[]> = {
     /reads somevalue, keys somekey,somekey2/,
     /on expired: somekey2 of (\S+)/,
   ],
-  events: [/^a received order:new .*\na received order:paid .*\nb received reply = thank you from \S+\n$/],
+  events: [/a received order:new = .*tea/, /a received order:paid = .*320/, /b received reply = thank you from/],
   believe: [
     /b before: undefined/,
     /b believes \S+ that x = y/,

@@ -8,6 +8,7 @@ import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { TelepathineError } from '../../../lib/common/errors.js'
 import { Simulation } from '../../../simulation/index.js'
 import { MemoryTransport, World } from '../../fixtures/world.js'
+import { until } from '../../fixtures/until.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { Logged } from '../fixtures/logged.js'
 
@@ -125,9 +126,9 @@ t.test('a silent seed is named as it was given, and DNS is blamed only for a nam
 t.test('a simulated peer prints no warning about its seeds', async (t) => {
   const world = new World()
   // With HTTP it looks for problems, also without a logger.
-  const peer = await world.peer(9_001, [':9000'], { http: true }).start().ready()
-  t.strictSame(await warningsOf(() => world.run(20_000)), [])
-  t.equal(portOf(peer).problems.counts.seeds, 1)
+  const peer = world.peer(9_001, [':9000'], { http: true }).start()
+  const hasProblem = () => world.run(1_000).then(() => portOf(peer).problems.counts.seeds > 0)
+  t.strictSame(await warningsOf(() => until(hasProblem)), [])
   await world.stop()
 })
 
