@@ -15,8 +15,8 @@ const git = async (...args: string[]): Promise<string> => (await run('git', args
 
 t.setTimeout(fileMs)
 
-t.test('README.md leads from an empty folder to two peers that share a key, an event and a call', async (t) => {
-  const [, , installation, program, start] = readPage('README.md').blocks
+t.test('README.md leads from an empty folder to peers that share a key, an event, a map and a call', async (t) => {
+  const [, core, installation, program, start] = readPage('README.md').blocks
   const parent = await mkdtemp(join(tmpdir(), 'telepathine-readme-'))
   t.teardown(() => rm(parent, { recursive: true, force: true }))
   // as a clone, but with the changes that are not committed yet
@@ -36,7 +36,8 @@ t.test('README.md leads from an empty folder to two peers that share a key, an e
 
   process.env['TELEPATHINE_INSTALLED'] = project
   const newcomer = await Newcomer.create(t)
-  t.match(start!.prints, 'has pid', 'the expected output has the key of the other peer')
+  t.ok(core!.prints && start!.prints, 'both programs have an expected output')
+  await newcomer.follow(core!)
   await newcomer.follow(program!)
   await newcomer.follow(start!)
 })

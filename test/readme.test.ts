@@ -17,6 +17,10 @@ t.test('README.md has the commands for the demo and the tests', async (t) => {
   }
 })
 
+t.test('the first program of README.md follows those commands, and shows keys and events', async (t) => {
+  for (const method of ['set', 'getRemote', 'know', 'say', 'hear']) t.match(readme.blocks[1]!.code, `.${method}(`)
+})
+
 t.test('README.md links to each script of simulation/examples', async (t) => {
   for (const file of readdirSync(join(top, 'simulation/examples'))) {
     t.ok(readme.links.includes(`simulation/examples/${file}`), file)

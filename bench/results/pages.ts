@@ -62,9 +62,8 @@ ${usedRivals.join('\n')}
 export function withFigures(readme: string, results: Results): string {
   const [from, to] = [readme.indexOf(begin), readme.indexOf(end)]
   if (from < 0 || to < from) throw new Error(`README.md must have the marks ${begin} and ${end}`)
-  const all = measured(results)
-  const shown = all.filter(({ isInReadme }) => isInReadme)
-  const text = `${figures(shown, (sample) => writeNumber(sample.median))}\n\n${tally(all)}\n${remarks(shown)}`
+  const shown = measured(results).filter(({ isInReadme }) => isInReadme)
+  const text = `${figures(shown, (sample) => writeNumber(sample.median))}\n${remarks(shown)}`
   return `${readme.slice(0, from + begin.length)}\n${text}${readme.slice(to)}`
 }
 
@@ -85,7 +84,6 @@ function figures(all: readonly Measured[], write: (sample: Sample) => string): s
   return table(['', 'telepathine', 'rival', 'better'], cells)
 }
 
-/** Counts all rows, so that a reader of README.md can judge its choice. */
 function tally(all: readonly Measured[]): string {
   const stands = all.flatMap(({ figure }) => (figure && compareWithRivals(figure)?.result) ?? [])
   const [ahead, level, behind] = ['ahead', 'level', 'behind'].map(

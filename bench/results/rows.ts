@@ -24,7 +24,6 @@ export const rows: readonly Row[] = [
     script: 'spread',
     part: 'apart-8',
     ...notes.gossip,
-    isInReadme: true,
   },
   {
     id: 'set',
@@ -68,7 +67,6 @@ export const rows: readonly Row[] = [
     part: 'defaults',
     figureId: 'cpu',
     ...notes.idleSerf,
-    isInReadme: true,
   },
   {
     id: 'idle',
@@ -119,7 +117,6 @@ export const rows: readonly Row[] = [
     script: 'counters',
     part: 'one',
     ...notes.counter,
-    isInReadme: true,
   },
   {
     id: 'call',
@@ -156,7 +153,6 @@ export const rows: readonly Row[] = [
     part: 'rates',
     figureId: 'single',
     ...notes.jobRates,
-    isInReadme: true,
   },
   {
     id: 'pg-batches',
@@ -184,7 +180,6 @@ export const rows: readonly Row[] = [
     part: 'keyv',
     figureId: 'read',
     ...notes.keyv,
-    isInReadme: true,
   },
   {
     id: 'keyv-set',
@@ -203,7 +198,6 @@ export const rows: readonly Row[] = [
     part: 'keyv',
     figureId: 'fourReads',
     ...notes.keyv,
-    isInReadme: true,
   },
   {
     id: 'keyv-4-sets',
@@ -213,7 +207,6 @@ export const rows: readonly Row[] = [
     part: 'keyv',
     figureId: 'fourWrites',
     ...notes.keyv,
-    isInReadme: true,
   },
   {
     id: 'keyv-gets',
@@ -287,7 +280,6 @@ export const rows: readonly Row[] = [
     part: 'one',
     figureId: 'read',
     ...notes.sessionRead,
-    isInReadme: true,
   },
   {
     id: 'session-untouched',
@@ -306,7 +298,6 @@ export const rows: readonly Row[] = [
     part: 'one',
     figureId: 'write',
     ...notes.sessionWrite,
-    isInReadme: true,
   },
   {
     id: 'locks',
@@ -315,7 +306,6 @@ export const rows: readonly Row[] = [
     script: 'once',
     part: 'locks',
     ...notes.locks,
-    isInReadme: true,
   },
   {
     id: 'locks-memory',

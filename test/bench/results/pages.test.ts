@@ -20,9 +20,10 @@ t.test('both pages show wins, losses and failures', async (t) => {
   for (const page of [writePage(results), withFigures(readme, results)]) {
     t.match(page, '| 300 a second | NATS: 100 a second | telepathine, 3× |')
     t.match(page, '| 300 ms | Redis: 100 ms | **Redis, 3×** |')
-    t.match(page, '| Redis on disk | not measured: it crashed |')
-    t.match(page, 'Of all 2 measured rows, telepathine wins 1, is level in 0 and loses 1.')
   }
+  t.match(writePage(results), '| Redis on disk | not measured: it crashed |')
+  t.match(withFigures(readme, { events: { ...origin, failure: 'it crashed' } }), '| NATS | not measured: it crashed |')
+  t.match(writePage(results), 'Of all 2 measured rows, telepathine wins 1, is level in 0 and loses 1.')
 })
 
 t.test('each row says what the difference buys when it is lost, and only then', async (t) => {

@@ -12,7 +12,7 @@ t.test('the picture of README.md shows the current protocol; `npm run picture` w
   const [, run = '', peers, loss, file = ''] =
     /simulate (converge --peers (\d+) --loss ([\d.]+) --watch) --svg (\S+)$/.exec(scripts.picture) ?? []
   t.match(read('README.md'), `](${file})`)
-  t.match(read('README.md'), `npm run simulate -- ${run}\n`)
+  t.match(read('README.md'), `\`npm run simulate -- ${run}\``)
   const { film } = await recorded('converge', { peers: Number(peers), loss: Number(loss) })
   const stored = read(file)
   t.ok(stored === picture(film), `${file} is current; if not, run: npm run picture`)
