@@ -46,6 +46,16 @@ t.test('the version is that of a release only while the changelog has no later c
   t.equal(latest, version.endsWith('-dev') ? 'Unreleased' : version)
 })
 
+t.test('only the guides to upgrading and migrating name earlier releases', async (t) => {
+  // An address, the tarball's name and a longer version of another program are no release.
+  const byNumber = /(?<![\w.-])1\.\d\.\d+(?!\.?\d)|\breleases?\s+\d\S*/gi
+  const byAge = /\b(?:earlier|older|old|previous|former)\s+releases?\b/gi
+  for (const path of guides.filter((each) => !/\/(upgrading|migrating)\.md$/.test(each))) {
+    const { text } = readPage(path)
+    t.strictSame([byNumber, byAge].flatMap((pattern) => text.match(pattern) ?? []), [], path)
+  }
+})
+
 t.test('README.md links to every guide', async (t) => {
   const { links } = readPage('README.md')
   for (const path of guides) t.ok(links.includes(path), path)
