@@ -52,7 +52,11 @@ t.test('only the guides to upgrading and migrating name earlier releases', async
   const byAge = /\b(?:earlier|older|old|previous|former)\s+releases?\b/gi
   for (const path of guides.filter((each) => !/\/(upgrading|migrating)\.md$/.test(each))) {
     const { text } = readPage(path)
-    t.strictSame([byNumber, byAge].flatMap((pattern) => text.match(pattern) ?? []), [], path)
+    t.strictSame(
+      [byNumber, byAge].flatMap((pattern) => text.match(pattern) ?? []),
+      [],
+      path,
+    )
   }
 })
 
