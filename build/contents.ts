@@ -4,11 +4,11 @@
 export const programs = ['lib/queue/thread/main.ts', 'lib/cli/demo/peer.ts', 'simulation/release.ts']
 
 /**
- * Development dependencies that the build copies into the package: msgpackr would bring an install script, and `debug`
- * would fail in the ES bundles of users. All others are ordinary dependencies, which audits see.
- * `inlinedDependencies` in package.json names each copy.
+ * Development dependencies that the build copies into the package: msgpackr would bring an install script, `debug`
+ * would fail in the ES bundles of users, and the table of widths serves only `top`. All others are ordinary
+ * dependencies, which audits see. `inlinedDependencies` in package.json names each copy.
  */
-export const bundled = ['debug', 'msgpackr']
+export const bundled = ['debug', 'get-east-asian-width', 'msgpackr']
 
 /** Those in the page of the dashboard. */
 export const inPage = ['preact', 'uplot']

@@ -1,3 +1,5 @@
+// `string-width` builds on this table, but also on `Intl.Segmenter`, which crashes Node.js builds with small ICU.
+import { eastAsianWidth } from 'get-east-asian-width'
 import { plain } from '../common/output.js'
 
 /** Style of a text on a terminal with colours. */
@@ -25,22 +27,8 @@ export type Line = readonly Span[]
 
 /** Characters that are invisible or change the direction of text. They could make two names look equal. */
 const misleading = /[\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu
-/** Characters with a width of zero and of two columns in most terminals. */
+/** Characters with a width of zero in most terminals. */
 const narrow = /\p{Mn}|\p{Me}/u
-const wide = new RegExp(
-  `[${[
-    '\u1100-\u115f',
-    '\u2e80-\ua4cf',
-    '\uac00-\ud7a3',
-    '\uf900-\ufaff',
-    '\ufe30-\ufe6f',
-    '\uff00-\uff60',
-    '\uffe0-\uffe6',
-    '\u{1f300}-\u{1faff}',
-    '\u{20000}-\u{3fffd}',
-  ].join('')}]`,
-  'u',
-)
 
 /** Removes control and misleading characters from a text of another peer. */
 export function clean(text: string): string {
@@ -57,7 +45,7 @@ export function widthOf(text: string): number {
 function columnsOf(character: string): number {
   if (character.charCodeAt(0) < 0x300) return 1
   if (narrow.test(character)) return 0
-  return wide.test(character) ? 2 : 1
+  return eastAsianWidth(character.codePointAt(0) ?? 0)
 }
 
 /** Cuts or pads a text to a width. */

@@ -7,6 +7,8 @@ t.test('cuts and pads texts of any script to a width', async (t) => {
   t.equal(fit('abcdef', 4), 'abc…')
   t.equal(fit('abc', 0), '')
   t.equal(widthOf('漢字'), 4)
+  t.equal(widthOf('✅⚡⭐'), 6)
+  t.equal(widthOf('▁█…φ'), 4)
   t.equal(fit('漢字漢字', 4), '漢… ')
   t.equal(fit('👍👍', 3), '👍…')
   t.equal(widthOf('e\u0301'), 1)
