@@ -285,8 +285,7 @@ export class Dispatcher<S extends Schema = Unchecked> {
 
   /**
    * Makes the jobs of a name wait until {@link Dispatcher.resume}. When the promise resolves, no worker takes another
-   * job of that name. Running jobs go on, and a job that was taken just before may still begin. Workers of release
-   * 1.1.0 learn of a pause within five seconds, and workers of 1.0.0 ignore it.
+   * job of that name. Running jobs go on, and a job that was taken just before may still begin.
    *
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_KEY`; `ERR_OPTION`, also with RabbitMQ
    */
@@ -296,8 +295,7 @@ export class Dispatcher<S extends Schema = Unchecked> {
 
   /**
    * Sets how many jobs of a name may begin in a second, over all workers; Infinity removes the limit. The jobs are
-   * spread evenly. The limit applies to all jobs that are taken after the promise resolves. Workers of release 1.1.0
-   * learn of a limit within five seconds, and workers of 1.0.0 ignore it.
+   * spread evenly. The limit applies to all jobs that are taken after the promise resolves.
    *
    * @throws as {@link Dispatcher.pause}
    */

@@ -300,7 +300,7 @@ export interface EnqueueOptions {
   timeout?: number | undefined
   /**
    * Tokens of up to 1,000 jobs that must be done before. If one of them fails, this job becomes a dead letter. Not with
-   * RabbitMQ (`ERR_OPTION`). Only workers later than release 1.0.0 do such jobs.
+   * RabbitMQ (`ERR_OPTION`).
    */
   after?: readonly string[] | undefined
   /**
