@@ -74,7 +74,7 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
 
   /**
    * @param port for both TCP and UDP, 0 to 65535, as a number or a string of digits; 0 takes any free port
-   * @param seeds addresses of other peers: `host:port`, `:port` (this machine) or `[v6]:port`. The peer retries them
+   * @param seeds addresses of other peers: `host:port`, `:port` (127.0.0.1) or `[v6]:port`. The peer retries them
    * for as long as it runs, and ignores its own address. A host name stands for all of its addresses, and a
    * {@link SeedFunction} for those that it returns.
    * @throws TelepathineError `ERR_PORT`, `ERR_ADDRESS`, `ERR_OPTION`

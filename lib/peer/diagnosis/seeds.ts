@@ -13,6 +13,13 @@ const failuresMax = 64
 /** Most addresses that a warning names. */
 const namedMax = 16
 
+const silentRemedy =
+  'check the seeds, that their option address is not 127.0.0.1 on another machine, ' +
+  'that firewalls pass TCP and UDP, and that the MTU fits the path'
+const rejectedRemedy =
+  'check that each seed is a peer with its own option address, that firewalls pass TCP, ' +
+  'and that the options cluster, network and tls match'
+
 /** Finds that a peer is alone although it has seeds, or that its queue lists it never or twice. */
 export class SeedCheck {
   readonly #parts: CheckParts
@@ -70,12 +77,13 @@ export class SeedCheck {
     if (seeds.includes(gossip.name) || addresses.some((address) => seeds.isOwn(address, gossip.name))) return undefined
     const failures = [...(seeds.result === 'failed' ? ['the seed function (fails or hangs)'] : []), ...this.#silent()]
     if (failures.length === 0) return undefined
+    const isRejected = addresses.some((address) => this.#rejections.has(address))
     return {
       code: 'ERR_ADDRESS',
       subject: 'seeds',
       cause: `${gossip.name} has met no other peer for ${unmetMs / 1_000} s, and keeps trying its seeds`,
       detail: firstFew(failures, namedMax),
-      remedy: 'check that a peer has started there, with that address and the same options cluster, network and tls',
+      remedy: isRejected ? rejectedRemedy : silentRemedy,
     }
   }
 
@@ -119,9 +127,7 @@ export class SeedCheck {
     if (silent.length > 0) {
       return {
         cause: `no seed answers, so this peer is alone: ${firstFew(silent)}`,
-        remedy:
-          'check the seeds, that their option address is not 127.0.0.1 on another machine, ' +
-          'that firewalls pass TCP and UDP, and that the MTU fits the path',
+        remedy: silentRemedy,
       }
     }
     const result = this.#parts.seeds.result
@@ -140,7 +146,7 @@ export class SeedCheck {
     const { gossip, seeds } = this.#parts
     return seeds.addresses().flatMap((seed) => {
       const addresses = seeds.addressesOf(seed)
-      if (addresses.length === 0) return `${seed} (the name has no address in DNS)`
+      if (addresses.length === 0) return `${seed} (DNS gives no address for the name)`
       return addresses
         .filter((address) => !seeds.isOwn(address, gossip.name))
         .map((address) => {

@@ -102,7 +102,7 @@ t.test('a peer reports seeds that do not answer, until one does', async (t) => {
   single.transport.addresses = ['127.0.0.1']
   await world.run(20_000)
   t.match(log.warnings, [/no seed answers, so this peer is alone: 127.0.0.1:9000 \(nothing listens there\); check/])
-  t.match(unknown.log.warnings, [/app.internal:9000 \(the name has no address in DNS\)/])
+  t.match(unknown.log.warnings, [/app.internal:9000 \(DNS gives no address for the name\)/])
   t.match(empty.log.warnings, [/the seed function lists no address, so this peer is alone; let it list/])
   t.strictSame(single.log.warnings, [], 'a name that lists only this peer is a cluster of one')
   t.match(log.foundings, [/has founded a cluster: no answer from 127.0.0.1:9000, which it keeps trying/])
@@ -119,7 +119,7 @@ t.test('a silent seed is named as it was given, and DNS is blamed only for a nam
   named.transport.addressesOf = async (host?: string) => (host === 'app.internal' ? ['127.0.0.1'] : [])
   await world.run(20_000)
   t.match(local.log.warnings, [/alone: localhost:9000 \(nothing listens there\);/])
-  t.match(named.log.warnings, [/alone: app.internal:9000 at 127.0.0.1:9000 \(nothing .*, typo.internal:9000 .* DNS\);/])
+  t.match(named.log.warnings, [/alone: app.internal:9000 at 127.0.0.1:9000 \(nothing .*, typo.internal:9000 \(DNS/])
   await world.stop()
 })
 

@@ -48,5 +48,7 @@ t.test('without a logger, a peer that meets no other warns once, with its seeds 
     await start([closed], { logger })
     await until(() => logger.warnings.some((line) => line.includes('no seed answers')))
   })
-  t.strictSame(warnings.map((text) => text.replace(/; check that .*/, '')).sort(), expected.sort())
+  t.strictSame(warnings.map((text) => text.replace(/; check .*/, '')).sort(), expected.sort())
+  t.match(warnings.join('\n'), /nothing listens there\); .* address is not 127.0.0.1 on another machine/)
+  t.match(warnings.join('\n'), /no network key in common\); .* cluster, network and tls match/)
 })
