@@ -2,7 +2,7 @@ import ipaddr from 'ipaddr.js'
 import { refuse } from '../common/arguments.js'
 import { checkFlag, checkInteger, checkText, OptionReader } from '../common/options.js'
 import { TelepathineError } from '../common/errors.js'
-import { isUnspecified, parseAddress } from '../net/address/address.js'
+import { coercePort, isUnspecified, parseAddress } from '../net/address/address.js'
 import { checkKeys } from '../peer/option-checks.js'
 import { readSettings } from '../common/disk/settings.js'
 import { channelNameFault, controlChannel } from './names.js'
@@ -29,7 +29,7 @@ export interface NCConfig {
   connecttonet?: boolean
   /** IPv4 multicast group for discovery. Default `224.0.0.0`. */
   addr?: string
-  /** UDP port of the multicast group. Default 4454. */
+  /** UDP port of the multicast group. A file or a JavaScript program can give a string of digits. Default 4454. */
   port?: number
   /** Servers to join through, each `host:port`, in addition to those found by multicast. Default none. */
   seeds?: readonly string[]
@@ -113,7 +113,7 @@ export function checkConfig(config: unknown): ServerSettings {
     channels: checkChannels(channels),
     connecttonet: checkFlag('configuration: connecttonet', connecttonet),
     addr,
-    port: checkInteger('configuration: port', port, 1, 65_535),
+    port: checkInteger('configuration: port', coercePort(port), 1, 65_535),
     seeds: checkSeeds(seeds),
     listen,
     cluster: checkText('configuration: cluster', cluster, 255),

@@ -39,7 +39,7 @@ const wrong: [config: unknown, message: RegExp][] = [
   [{ channels: { control: {}, A: { propagatetonet: 'yes' } } }, /propagatetonet must be true or false, got "yes"/],
   [{ channels: { control: { propagatetonet: true } } }, /control\.propagatetonet must be false: .*, got true/],
   [{ channels: { control: {} }, addr: '10.0.0.1' }, /addr must be an IPv4 multicast address, .*, got "10\.0\.0\.1"/],
-  [{ channels: { control: {} }, port: '4454' }, /port must be an integer from 1 to 65535, got "4454"/],
+  [{ channels: { control: {} }, port: ':4454' }, /port must be an integer from 1 to 65535, got ":4454"/],
   [{ channels: { control: {} }, dumpnet: 1 }, /dumpnet must be true or false, got 1/],
   [{ channels: { control: {}, A: { propagatetochannels: null } } }, /propagatetochannels must be .*, got null/],
   [{ channels: { control: {} }, seeds: '10.0.0.1:1' }, /seeds must be a list of at most 1000 .*, got "10\.0\.0\.1:1"/],
@@ -76,6 +76,10 @@ t.test('a file may have comments and trailing commas', async (t) => {
   }`,
   )
   t.strictSame(await readConfig(path), { addr: '224.0.0.1', channels: { control: {} } })
+})
+
+t.test('the port may be a string of digits', async (t) => {
+  t.equal(checkConfig({ channels: { control: {} }, port: '4455' }).port, 4_455)
 })
 
 t.test('a malformed file is reported with line and column', async (t) => {

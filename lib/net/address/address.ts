@@ -26,12 +26,14 @@ export function parseAddress(text: unknown, portMin: 0 | 1 = 0): Address {
   return { host, port }
 }
 
-/**
- * Checks a port to listen on. A string of digits counts as its number, because ports often come from the environment.
- * @throws TelepathineError `ERR_PORT`
- */
+/** Converts a string of digits to its number, because ports often come from the environment. Other values stay. */
+export function coercePort(given: unknown): unknown {
+  return typeof given === 'string' && /^\d+$/.test(given) ? Number(given) : given
+}
+
+/** Checks a port to listen on. @throws TelepathineError `ERR_PORT` */
 export function parsePort(given: unknown): number {
-  const port = typeof given === 'string' && /^\d+$/.test(given) ? Number(given) : given
+  const port = coercePort(given)
   if (typeof port === 'number' && Number.isInteger(port) && port >= 0 && port <= 65_535) return port
   throw refuse('port', given, 'an integer from 0 to 65535', 'ERR_PORT')
 }
