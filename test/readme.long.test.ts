@@ -16,7 +16,9 @@ const git = async (...args: string[]): Promise<string> => (await run('git', args
 t.setTimeout(fileMs)
 
 t.test('README.md leads from an empty folder to peers that share a key, an event, a map and a call', async (t) => {
-  const [, core, installation, program, start] = readPage('README.md').blocks
+  const [, core, installation, program, start] = readPage('README.md').blocks.filter(
+    ({ language }) => language !== 'text',
+  )
   const parent = await mkdtemp(join(tmpdir(), 'telepathine-readme-'))
   t.teardown(() => rm(parent, { recursive: true, force: true }))
   // as a clone, but with the changes that are not committed yet

@@ -99,7 +99,7 @@ t.test('a timer that is left after leaving is a violation', async (t) => {
   const [a, b] = peers as [BarePeer, BarePeer]
   a.leave()
   t.strictSame(world.checker.violations, [])
-  b.gossip.nextWake = () => 5_000
+  b.gossip.planWake = () => 5_000
   b.leave()
   t.match(world.checker.violations, [{ invariant: 'nothing left after stop', peers: [b.name] }])
 })
