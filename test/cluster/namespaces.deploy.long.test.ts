@@ -24,6 +24,7 @@ async function deployment(t: Test, count: number, family: 4 | 6) {
   const nameServerHost = count + 1
   const hosts = Hosts.open(t, nameServerHost, { family, hasBridge: true, nameServerHost })
   if (typeof hosts === 'string') return void t.pass('skipped', { skip: `LEFT OUT: ${hosts}` })
+  await hosts.linked()
   const platform = hosts.run(nameServerHost, platformProgram, hosts.addressOf(nameServerHost), service)
   let orders = 0
   const order = async (given: Order): Promise<Outcome> => {
