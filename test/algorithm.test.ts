@@ -110,13 +110,13 @@ t.test('peers understand the bytes in ALGORITHM.md', async (t) => {
   b.receive(delta!, 'stream', names[0], 0)
   b.receive(set!, 'datagram', names[0], 0)
   b.receive(say!, 'datagram', names[0], 0)
-  const told = b.takeEffects().notices.map((notice) => {
+  const reported = b.takeEffects().notices.map((notice) => {
     const { kind, peer, key, event, value } = notice as unknown as Record<string, unknown>
     const start = kind === 'event' ? 0 : stampBytes
     return [kind, peer, key ?? event, value instanceof Uint8Array ? decodeValue(value, start) : undefined]
   })
   t.strictSame(
-    told.filter(([kind]) => kind === 'set' || kind === 'event'),
+    reported.filter(([kind]) => kind === 'set' || kind === 'event'),
     [
       ['set', names[0], 'load', 0.25],
       ['event', names[0], 'hi', 'you'],

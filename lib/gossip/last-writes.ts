@@ -10,7 +10,7 @@ export class LastWrites {
   #losableVersion = 0
   #losableAt = 0
 
-  /** Version of the last write of any kind; 0: there is none. */
+  /** Version of the last write of any kind, or 0 before the first. */
   get anyVersion(): number {
     return this.#anyVersion
   }
