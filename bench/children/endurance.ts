@@ -1,7 +1,7 @@
 /** One of the five processes of `endurance/main.ts`. It executes operations and reports, and judges nothing. */
-import { openSync, writeSync } from 'node:fs'
+import { openSync, writeSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { getHeapSpaceStatistics, writeHeapSnapshot } from 'node:v8'
+import { getHeapSpaceStatistics, getHeapStatistics, writeHeapSnapshot } from 'node:v8'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue, type CallError, type Queue } from '../../lib/work/index.js'
 import { attemptsMax, idOf, textOf } from '../endurance/operations.js'
@@ -80,6 +80,18 @@ function read(table: string): View[string] {
 
 const noteError = (error: unknown): void => note({ kind: 'error', message: String(error) })
 
+/** The parts of resident memory that no heap snapshot shows. Only Linux counts the mapped files. */
+function residentParts(): Record<string, number> {
+  const young = getHeapSpaceStatistics().find(({ space_name }) => space_name === 'new_space')?.physical_space_size ?? 0
+  const status = process.platform === 'linux' ? readFileSync('/proc/self/status', 'utf8') : ''
+  const fileKb = /^RssFile:\s*(\d+)/m.exec(status)?.[1]
+  return {
+    'resident young heap': young,
+    'resident old heap': getHeapStatistics().total_physical_size - young,
+    ...(fileKb !== undefined && { 'resident files': Number(fileKb) * 1_024 }),
+  }
+}
+
 const commands = {
   /** Joins the cluster, and reads `tables` at once. */
   async start(serial: number, port: number, seeds: string[], folder: string, tables: string[]): Promise<View> {
@@ -132,7 +144,8 @@ const commands = {
     await usedBytes()
     const { heapUsed, external, rss } = process.memoryUsage()
     const spaces = getHeapSpaceStatistics().map((space) => [space.space_name, space.space_used_size] as const)
-    return { heap: heapUsed, ...Object.fromEntries(spaces.filter(([, bytes]) => bytes > 0)), external, rss }
+    const used = Object.fromEntries(spaces.filter(([, bytes]) => bytes > 0))
+    return { heap: heapUsed, ...used, external, rss, ...residentParts() }
   },
 
   snapshot: (file: string): string => writeHeapSnapshot(file),

@@ -3,10 +3,10 @@
  * first process lives for the whole run, and its memory is reported. The others are restarted and killed. A difference
  * gives exit code 1. bench/PROFILES.md says what a kill may lose.
  *
- *     node --import tsx bench/endurance/main.ts [--minutes 40] [--seed 1] [--snapshot <file for the last heap>]
+ *     node --import tsx bench/endurance/main.ts [--minutes 40] [--seed 1] [--snapshots <folder for the heaps>]
  */
-import { openSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { mkdirSync, openSync, readFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { happens, seededRandom, shuffle } from '../../lib/common/pure/random.js'
 import type { EnduranceCommands } from '../children/endurance.js'
@@ -26,10 +26,11 @@ interface Member extends Incarnation {
 }
 
 const text = { type: 'string' } as const
-const { values: args } = parseArgs({ options: { minutes: text, seed: text, snapshot: text } })
+const { values: args } = parseArgs({ options: { minutes: text, seed: text, snapshots: text } })
 const [minutes, seed] = [Number(args.minutes ?? 40), Number(args.seed ?? 1)]
 if (!(minutes > 0)) throw new Error(`--minutes must be a positive number, got ${args.minutes}`)
 if (!Number.isSafeInteger(seed)) throw new Error(`--seed must be an integer, got ${args.seed}`)
+if (args.snapshots !== undefined) mkdirSync(args.snapshots, { recursive: true })
 
 const [stepsPerRound, stepMs] = [8, 125]
 /** The chance that a round ends a process. */
@@ -199,7 +200,11 @@ for (let i = 1; i <= looks && goesOn(); i++) {
   }
   await settle([...activeTables(round), ...retiredTables(round)])
   await look(minute)
+  if (args.snapshots !== undefined && i % (looks / 2) === 0) {
+    await first.child.call('snapshot', resolve(args.snapshots, `${i === looks ? 'end' : 'middle'}.heapsnapshot`))
+    // A snapshot blocks the process, so the others may have dropped it.
+    await settle(activeTables(round))
+  }
 }
-if (args.snapshot !== undefined) await first.child.call('snapshot', args.snapshot)
 console.log(JSON.stringify({ ...counts, ...messages.counts, 'slowest check, ms': Math.round(slowestMs), differences }))
 process.exit(differences === 0 ? 0 : 1)
