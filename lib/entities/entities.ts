@@ -108,9 +108,6 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
       isBusy: () => this.#isBusy(),
       abort: () => this.#host?.abort(),
       handOver: (limitMs) => this.#handOver(limitMs),
-      flushEarly: () => {
-        if (placement.hasHostBeside(port.name)) this.#host?.retire()
-      },
       flush: (limitMs) => (port.stops.isFinishing ? undefined : this.#handOver(limitMs)),
       abortFlush: () => this.#host?.abort(),
       close: () => {

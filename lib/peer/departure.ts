@@ -9,8 +9,6 @@ import type { StopRegistry } from './stop-registry.js'
 const namedMax = 5
 /** The part of a stop's timeout that is reserved for confirming the leave. At most half of the timeout is reserved. */
 const leaveMs = 1_000
-/** Likewise the part of the rest that the wait for the layers' own stops leaves for their hand-over. */
-const handOverMs = 2_000
 
 /** One stop of a peer: its steps, their time limits, and how the program learns that confirmations are missing. */
 export class Departure {
@@ -24,6 +22,8 @@ export class Departure {
   /** When a caller named the timeout, or else Infinity. That caller gets an error in place of a warning. */
   #timeoutNamedAt = Infinity
   #timeoutBeganAt = Infinity
+  /** What the layers' own stops have used of a named timeout. It shortens the leave, but not the hand-over. */
+  #waitedMs = 0
   #drainEndedAt = Infinity
   #sequence: Sequence | undefined
   #error: TelepathineError | undefined
@@ -93,7 +93,7 @@ export class Departure {
 
   /** The time that is left for the leave. */
   get timeoutMs(): number {
-    return Math.max(this.#timeoutMs - this.#spentMs, this.#timeoutMs - this.#layersMs)
+    return Math.max(this.#timeoutMs - this.#waitedMs - this.#spentMs, this.#timeoutMs - this.#layersMs)
   }
 
   /** A caller names a grace. It counts from that call or from the end of the drain, and the earliest end wins. */
@@ -142,7 +142,8 @@ export class Departure {
   }
 
   #beginTimeout(): void {
-    this.#timeoutBeganAt = Math.min(this.#clock.now(), this.#soleTimeoutBeganAt)
+    this.#timeoutBeganAt = this.#clock.now()
+    this.#waitedMs = Math.max(0, this.#timeoutBeganAt - this.#soleTimeoutBeganAt)
     this.#sequence?.onCut(afterLong(this.#clock, this.#layersLeftMs, () => this.endWait()))
   }
 
@@ -151,9 +152,9 @@ export class Departure {
     return this.#isGraceNamed ? Infinity : Math.max(this.#drainEndedAt, this.#timeoutNamedAt)
   }
 
+  /** Nothing is reserved for the hand-over, as that would abort work that fits into the timeout. */
   get #ownStopsLeftMs(): number {
-    const waitMs = this.#layersMs - Math.min(handOverMs, this.#layersMs / 2)
-    return Math.min(this.#grace.leftMs, this.#soleTimeoutBeganAt + waitMs - this.#clock.now())
+    return Math.min(this.#grace.leftMs, this.#soleTimeoutBeganAt + this.#timeoutMs - this.#clock.now())
   }
 
   get #isCut(): boolean {

@@ -22,8 +22,6 @@ export interface StopSteps {
   abort?(): void
   /** Passes on the state that outlives this peer. The peer waits at most `limitMs`. */
   handOver?(limitMs: number): Promise<unknown> | undefined
-  /** The wait for other stops may use up the time of `flush`: begins what running work can do without. Recurs. */
-  flushEarly?(): void
   /** Waits until the other peers have the layer's messages. */
   flush?(limitMs: number): Promise<unknown> | undefined
   /** The grace of a later stop is over: aborts the work that `flush` waits for. */
@@ -105,7 +103,6 @@ export class StopRegistry {
   /** Resolves when they have ended, or no time is left. */
   async awaitOwnStops(leftMs: () => number): Promise<void> {
     while (this.#ownStops.size > 0 && leftMs() > 0) {
-      if (leftMs() < Infinity) for (const layer of this.#layers) layer.flushEarly?.()
       if (leftMs() <= lastWorkMs) for (const stop of this.#ownStops.keys()) stop.retireFully?.()
       await sleep(this.#clock, pollMs)
     }

@@ -64,7 +64,7 @@ export interface StopOptions {
   /**
    * After the grace, hand over, flush and leave within this time, in milliseconds; not Infinity. With this option,
    * `stop()` rejects with `ERR_TIMEOUT` if some peers have not confirmed the last writes. Without the option, `stop()`
-   * waits 10 seconds and reports the loss.
+   * waits 10 seconds and reports the loss. Without `grace`, it also limits the wait for a layer that is stopping.
    */
   readonly timeoutMS?: number | undefined
 }

@@ -165,7 +165,38 @@ for (const [url, methodMs, limit] of [
   })
 }
 
-t.test('idle entities move while a withdrawal uses up the timeout of their peer', async (t) => {
+for (const timeoutMS of [1_000, 5_000, 20_000]) {
+  t.test(`a call and a method that fit into a timeout of ${timeoutMS} ms finish`, async (t) => {
+    const { sim, peer, work, other, sleep } = await setUp()
+    const run = () => sleep(timeoutMS - 200).then(() => 'done')
+    const type = defineEntity('slow', { state: () => 0, methods: { run } })
+    void new Entities(work, type)
+    const remote = new Entities(other, type, { host: false })
+    work.serve('slow', run)
+    await sim.run(1_000)
+    const answers = Promise.all([other.request('slow'), remote.get('a').run()])
+    await sim.run(100)
+    const began = sim.now()
+    await Promise.all([work.stop(), peer.stop({ timeoutMS })])
+    t.ok(sim.now() - began <= timeoutMS)
+    t.strictSame(await answers, ['done', 'done'])
+  })
+}
+
+t.test('a peer whose timeout a layer has used up waits one more second for confirmations', async (t) => {
+  const { sim, peer, work, sleep } = await setUp()
+  work.serve('slow', () => sleep(60_000))
+  void work.request('slow').catch(() => undefined)
+  await sim.run(100)
+  const began = sim.now()
+  const stopped = Promise.all([work.stop(), peer.stop({ timeoutMS: 10_000 })])
+  sim.partition([0], [1])
+  peer.set('key', 'value')
+  await t.rejects(stopped, { code: 'ERR_TIMEOUT' })
+  t.equal(Math.round((sim.now() - began) / 1_000), 11)
+})
+
+t.test('idle entities move although a withdrawal uses up the timeout of their peer', async (t) => {
   const { sim, peer, work, other, sleep } = await setUp()
   const close = (entity) => sleep(4_000).then(() => (entity.state = 'closed'))
   const type = defineEntity('door', { state: () => 'open', close, methods: { look: ({ state }) => state } })
