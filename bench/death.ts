@@ -6,15 +6,13 @@
  *     node --import tsx bench/death.ts [--rivals] [kill-8 kill-32 stop-8 return]
  */
 import { Cluster, type Member } from './lib/cluster.js'
-import { failureClusters, type Signal } from './lib/failure-clusters.js'
-import { anew, inTurns, type Values } from './lib/in-turns.js'
+import { loseOne, settleMs } from './lib/failure-clusters.js'
+import { anew, inTurns } from './lib/in-turns.js'
 import { readArguments, report, log, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { now, sleep, until } from './lib/time.js'
 
 const args = readArguments(['kill-8', 'kill-32', 'stop-8', 'return'])
-/** Wait before each failure, so that the failure detectors learn the usual intervals. */
-const settleMs = 4_000
 
 /** Collects the events about the victim from all survivors. Stops of other peers are false alarms. */
 class Watch {
@@ -39,16 +37,6 @@ class Watch {
 }
 
 let falseStops = 0
-
-/** The first member never fails, because the others joined through it. */
-async function loseOne(side: keyof typeof failureClusters, count: number, signal: Signal): Promise<Values<'ms'>> {
-  const cluster = await failureClusters[side](count)
-  await cluster.greet()
-  // a closed connection needs no learned intervals
-  await sleep(signal === 'SIGKILL' ? settleMs / 2 : settleMs)
-  const victim = 1 + Math.floor(Math.random() * (count - 1))
-  return { ms: await cluster.lose(victim, signal).finally(() => cluster.end()) }
-}
 
 interface Pauses {
   back: number[]

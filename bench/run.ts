@@ -2,7 +2,7 @@
  * Measures the rows of bench/RESULTS.md beside their rivals. Writes that page, bench/results.json and the figures in
  * README.md after each measurement. Nothing else should run on the machine.
  *
- *     npm run bench                    all rows, in about 18 minutes
+ *     npm run bench                    all rows, in about 20 minutes
  *     npm run bench -- events locks    these rows again; the others keep their figures
  *     npm run bench -- --pages         only writes the pages, after a change of their words
  *     npm run bench -- --quick         tests the benchmarks at a small size, and writes to a temporary folder
@@ -51,12 +51,13 @@ async function measure(chosen: readonly string[]): Promise<void> {
     Object.assign(results, await measureGroup(group, commit, quick ? ['--quick'] : []))
     write()
     for (const { id } of group) {
-      const { figure, failure } = results[id] ?? {}
-      console.log(figure === undefined ? `${id} failed: ${failure}` : plain([{ ...figure, name: id }]).join('\n'))
+      const { figure, failure, isLeftOut } = results[id] ?? {}
+      if (figure === undefined) console.log(`${id} ${isLeftOut ? 'is left out' : 'failed'}: ${failure}`)
+      else console.log(plain([{ ...figure, name: id }]).join('\n'))
     }
   }
   log(`the pages are in ${target}`)
-  const failed = chosen.filter((id) => results[id]?.failure !== undefined)
+  const failed = chosen.filter((id) => results[id]?.failure !== undefined && !results[id].isLeftOut)
   if (failed.length === 0) return
   log(`to repeat the failed rows: npm run bench -- ${failed.join(' ')}`)
   process.exitCode = 1

@@ -2,6 +2,7 @@ import { fork, type ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
 import { childFlags } from './arguments.js'
 import { build } from './build.js'
+import { ownGroup } from './firewall.js'
 import { childrenFolder } from './folders.js'
 import type { Answer, Commands, Question } from './serve.js'
 
@@ -34,6 +35,7 @@ export async function spawnChild<C extends Commands>(script: string, options: Ch
   await build()
   const child = fork(join(childrenFolder, `${script}.js`), [], {
     execArgv: ['--no-deprecation', ...childFlags, ...(options.execArgv ?? [])],
+    ...ownGroup(),
   })
   running.add(child)
   const waiting = new Map<number, { resolve(result: unknown): void; reject(error: Error): void }>()

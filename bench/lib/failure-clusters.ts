@@ -2,34 +2,43 @@
 import type { MoleculerCommands } from '../children/moleculer.js'
 import { endAll, spawnChildren, type Child } from './child.js'
 import { Cluster } from './cluster.js'
+import { deafen } from './firewall.js'
 import { payload } from './payload.js'
 import { freePorts } from './peers.js'
 import { joinAll, startSerfs } from './serf.js'
 import { startNats, type Server } from './servers.js'
 import { now, sleep, until } from './time.js'
 
-/** Kind of failure: the process is killed, or stopped and silent. */
-export type Signal = 'SIGKILL' | 'SIGSTOP'
+/** The process is killed, or stopped and silent, or it receives nothing. */
+export type Failure = 'SIGKILL' | 'SIGSTOP' | 'deaf'
+
+/** Wait before each failure, so that the failure detectors learn the usual intervals. */
+export const settleMs = 4_000
 
 /** A cluster whose members know each other. */
 export interface FailureCluster {
   readonly pids: readonly number[]
   /** Each member sends a message to all. That opens the connections which a side makes only on demand. */
   greet(): Promise<unknown>
-  /** Sends the signal to a member. Resolves to the milliseconds until the last of the others detected it. */
-  lose(index: number, signal: Signal): Promise<number>
+  /** Lets a member fail. Resolves to the milliseconds until the last of the others detected it. */
+  lose(index: number, failure: Failure): Promise<number>
   end(): Promise<void>
 }
 
 /** Returns for each of the others the time at which it detected the failure; undefined: not yet. */
 type Ask = () => Promise<(number | undefined)[]>
 
+/** Only a member whose `name` is its address can be made deaf. */
+type Victim = Pick<Server, 'pid' | 'signal'> & { readonly name?: string }
+
 const detectionMsMax = 30_000
 
-/** Sends the signal, and returns the time until all others have detected the failure. Then it kills the victim. */
-async function detectionMs(victim: Pick<Server, 'signal'>, signal: Signal, ask: Ask): Promise<number> {
+/** Causes the failure, and returns the time until all others have detected it. Then it kills the victim. */
+async function detectionMs(victim: Victim, failure: Failure, ask: Ask): Promise<number> {
   const begun = now()
-  victim.signal(signal)
+  if (failure !== 'deaf') victim.signal(failure)
+  else if (victim.name === undefined) throw new Error('this side cannot be made deaf')
+  else deafen(victim.pid, victim.name)
   try {
     // the first question waits, because the survivors need the cores to detect a crash
     for (await sleep(250); now() < begun + detectionMsMax; await sleep(50)) {
@@ -47,11 +56,11 @@ export function failureCluster(cluster: Cluster): FailureCluster {
   return {
     pids: cluster.members.map(({ child }) => child.pid),
     greet: () => cluster.all((child, i) => child.call('set', 0, 'greeting', payload(i))),
-    async lose(index, signal) {
+    async lose(index, failure) {
       await cluster.all((child) => child.call('changes'))
       const victim = cluster.take(index)
       const times = new Map<number, number>()
-      return detectionMs(victim.child, signal, () =>
+      return detectionMs({ ...victim.child, name: victim.name }, failure, () =>
         cluster.all(async (child, i) => {
           const stop = (await child.call('changes')).stops.find(({ peer }) => peer === victim.name)
           if (stop !== undefined && !times.has(i)) times.set(i, stop.time)
@@ -87,11 +96,11 @@ async function moleculer(count: number, isOverNats: boolean): Promise<FailureClu
         60_000,
         250,
       ),
-    async lose(index, signal) {
+    async lose(index, failure) {
       const others = children.filter((_, i) => i !== index)
       await Promise.all(others.map((child) => child.call('stops')))
       const times = new Map<number, number>()
-      return detectionMs(children[index]!, signal, () =>
+      return detectionMs(children[index]!, failure, () =>
         Promise.all(
           others.map(async (child, i) => {
             const stop = (await child.call('stops')).find(({ peer }) => peer === `node-${index}`)
@@ -117,11 +126,11 @@ async function serf(count: number): Promise<FailureCluster> {
   return {
     pids: agents.map(({ pid }) => pid),
     greet: () => Promise.all(agents.map((agent, i) => agent.say('greeting', payload(i)))),
-    async lose(index, signal) {
+    async lose(index, failure) {
       const victim = agents[index]?.name ?? ''
       const others = agents.filter((_, i) => i !== index)
       const times = new Map<number, number>()
-      return detectionMs(agents[index]!, signal, () =>
+      return detectionMs(agents[index]!, failure, () =>
         Promise.all(
           others.map(async (agent, i) => {
             if (!times.has(i) && (await agent.failed(victim))) times.set(i, now())
@@ -141,4 +150,18 @@ export const failureClusters = {
   serf,
   moleculerTcp: (count: number): Promise<FailureCluster> => moleculer(count, false),
   moleculerNats: (count: number): Promise<FailureCluster> => moleculer(count, true),
+}
+
+/** Measures one failure in a new cluster. The first member never fails, because the others joined through it. */
+export async function loseOne(
+  side: keyof typeof failureClusters,
+  count: number,
+  failure: Failure,
+): Promise<{ ms: number }> {
+  const cluster = await failureClusters[side](count)
+  await cluster.greet()
+  // a closed connection needs no learned intervals
+  await sleep(failure === 'SIGKILL' ? settleMs / 2 : settleMs)
+  const victim = 1 + Math.floor(Math.random() * (count - 1))
+  return { ms: await cluster.lose(victim, failure).finally(() => cluster.end()) }
 }

@@ -7,10 +7,12 @@ const command = 'ip link set lo up && exec "$@"'
 /**
  * Restarts this script in a Linux network namespace, where the loopback counters include only its own traffic. This
  * process ends with the restarted one. Returns true inside the namespace, and false if the system has no namespaces.
+ *
+ * @param user only `root` keeps its right to change the groups of processes
  */
-export async function ownNetwork(): Promise<boolean> {
+export async function ownNetwork(user: 'any' | 'root' = 'any'): Promise<boolean> {
   if (process.env[mark] !== undefined) return true
-  const unshare = ['-rn', 'sh', '-c', command, 'sh']
+  const unshare = [user === 'root' ? '-n' : '-rn', 'sh', '-c', command, 'sh']
   if (spawnSync('unshare', [...unshare, 'true']).status !== 0) return false
   const child = spawn('unshare', [...unshare, process.execPath, ...process.execArgv, ...process.argv.slice(1)], {
     stdio: 'inherit',

@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { ownGroup } from './firewall.js'
 import { freePorts } from './peers.js'
 import { until } from './time.js'
 
@@ -55,7 +56,7 @@ export async function startNats(): Promise<Server> {
 /** Starts a program and waits until it listens on this port of loopback. */
 export async function start(name: string, port: number, args: (folder: string) => string[]): Promise<Server> {
   const folder = mkdtempSync(join(tmpdir(), `bench-${name}-`))
-  const child = spawn(name, args(folder), { stdio: 'ignore' })
+  const child = spawn(name, args(folder), { stdio: 'ignore', ...ownGroup() })
   let isGone = false
   const gone = new Promise<void>((resolve) => child.once('close', () => resolve()).once('error', () => resolve()))
   const clean = (): void => rmSync(folder, { recursive: true, force: true })

@@ -27,11 +27,12 @@ export function groupsOf(rows: readonly Row[]): Group[] {
 /** Measures rows beside their rivals. A failure becomes their result. */
 export async function measureGroup(group: Group, commit: string, flags: readonly string[]): Promise<Results> {
   const [{ script, part }] = group
+  const obstacle = group[0].obstacle?.()
   const installed = new Set(group.map(({ rival }) => rival).filter((rival) => 'versions' in presence(rival)))
   const sides = ['ours', ...installed].flatMap((side) => ['--only', side])
   const begun = new Date()
   const [figures, load] = await withLoad(async () =>
-    installed.size === 0 ? [] : runScript(script, [part, ...sides, ...flags]),
+    installed.size === 0 || obstacle !== undefined ? [] : runScript(script, [part, ...sides, ...flags]),
   )
   const origin = {
     date: begun.toISOString(),
@@ -41,6 +42,7 @@ export async function measureGroup(group: Group, commit: string, flags: readonly
     load,
   }
   const resultOf = (row: Row): Result => {
+    if (obstacle !== undefined) return { ...origin, versions: '', failure: obstacle, isLeftOut: true }
     const there = presence(row.rival)
     if ('missing' in there) return { ...origin, versions: '', failure: there.missing }
     return { ...origin, ...there, ...outcomeOf(row, figures) }

@@ -175,6 +175,13 @@ export const silence: Note = {
   buys: 'The difference buys nothing, except that a process may pause for longer before it counts as dead.',
 }
 
+export const deaf: Note = {
+  differs:
+    'A firewall drops all packets for the process, which can still send. The time ends when each of the others has ' +
+    'dropped it once. Both have their default intervals, and serf is asked every 50 ms. The row needs root.',
+  buys: 'The difference buys nothing, except that the input of a process may be held up for longer.',
+}
+
 export const idleSerf: Note = {
   differs:
     "All have their default intervals, and all threads of a process count. Ours and Moleculer's include Node.js " +

@@ -1,3 +1,4 @@
+import { firewallObstacle } from '../lib/firewall.js'
 import type { RivalName } from '../lib/rivals.js'
 import * as notes from './notes.js'
 
@@ -11,6 +12,8 @@ export interface Row extends notes.Note {
   readonly part: string
   /** The `id` of the figure; by default the name of the part. */
   readonly figureId?: string
+  /** Says why this machine must leave the row out, which fails no run. */
+  readonly obstacle?: () => string | undefined
   /** Whether README.md shows it too. */
   readonly isInReadme?: true
 }
@@ -50,6 +53,15 @@ export const rows: readonly Row[] = [
     part: 'stop-8',
     ...notes.silence,
     isInReadme: true,
+  },
+  {
+    id: 'deaf',
+    words: '7 peers drop the eighth, which receives nothing',
+    rival: 'serf',
+    script: 'deaf',
+    part: 'deaf-8',
+    obstacle: firewallObstacle,
+    ...notes.deaf,
   },
   {
     id: 'crash',

@@ -16,6 +16,8 @@ export interface Result {
   versions: string
   figure?: Figure
   failure?: string
+  /** The failure is only that this machine cannot run the row. */
+  isLeftOut?: true
   /** What readers must know about figures that another method has measured. */
   remark?: string
 }

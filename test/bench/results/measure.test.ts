@@ -1,6 +1,8 @@
+import sinon from 'sinon'
 import t from 'tap'
 import { sample } from '../../../bench/lib/sample.js'
-import { groupsOf, outcomeOf } from '../../../bench/results/measure.js'
+import { groupsOf, measureGroup, outcomeOf } from '../../../bench/results/measure.js'
+import { writePage } from '../../../bench/results/pages.js'
 import { rows, type Row } from '../../../bench/results/rows.js'
 
 const row: Row = { id: 'row', words: '', rival: 'redis', script: 'join', part: 'silent', differs: '', buys: '' }
@@ -32,4 +34,13 @@ t.test('a row has a figure only if both sides were measured', async (t) => {
   t.strictSame(outcomeOf(row, [{ ...figure, gaveUp: { redis: 'too slow' } }]), { failure: 'the rival: too slow' })
   t.strictSame(outcomeOf(row, [{ ...figure, id: 'other', rivals }]), { failure: 'the script has no such figure' })
   t.strictSame(outcomeOf(row, 'it crashed'), { failure: 'it crashed' })
+})
+
+t.test('without root, the row of the deaf peer is left out with a note', { skip: !process.getuid }, async (t) => {
+  const getuid = sinon.stub(process, 'getuid').returns(1_000)
+  const measuring = measureGroup([rows.find(({ id }) => id === 'deaf')], 'abc', [])
+  getuid.restore()
+  const results = await measuring
+  t.ok(results.deaf.isLeftOut)
+  t.match(writePage(results), '| serf | not measured: its firewall needs root |')
 })
