@@ -1,5 +1,5 @@
 import { TimeLimit } from '../common/async/time-limit.js'
-import { awaited } from '../common/time/clock.js'
+import { awaited, hasFakeTimers } from '../common/time/clock.js'
 import type { PendingStop } from '../peer/stop-registry.js'
 import type { LocalService } from './server/incoming.js'
 import type { MessageRouter } from './wire/message-router.js'
@@ -49,6 +49,7 @@ export class Withdrawal implements PendingStop {
     cancel()
     // The program may exit as soon as the withdrawal resolves.
     const sent = awaitsAnswers ? router.sendAnswers(callers) : undefined
-    if (sent !== undefined) await awaited(router.port.clock, grace.wait([sent]))
+    const { clock } = router.port
+    if (sent !== undefined && !hasFakeTimers(clock)) await awaited(clock, grace.wait([sent]))
   }
 }

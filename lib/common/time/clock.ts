@@ -1,4 +1,5 @@
 import { uptime } from 'node:os'
+import { setTimeout as systemTimeout } from 'node:timers'
 import { outsideRequest } from '../async/context.js'
 
 /** The time and timers of a peer. The protocol itself never reads a clock: it receives `now` as an argument. */
@@ -75,6 +76,14 @@ export function awaited(clock: Clock, promise: Promise<void>): Promise<void> {
     }, stillMs)
     void promise.then(end)
   })
+}
+
+/** Some fake timers replace the export too. */
+const realTimeout = systemTimeout
+
+/** Whether a test has replaced the timers behind this clock. They may never fire. */
+export function hasFakeTimers(clock: Clock): boolean {
+  return clock === systemClock && setTimeout !== realTimeout
 }
 
 /** Smallest jump of the wall clock that may be a suspend. Smaller ones are adjustments. */
