@@ -1,41 +1,35 @@
-import sinon from 'sinon'
 import t, { type Test } from 'tap'
-import { deferred } from '../../lib/common/async/wait.js'
-import { Telepathine } from '../../lib/index.js'
-import { Dispatcher } from '../../lib/work/index.js'
-import { until } from '../fixtures/until.js'
+import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
 
-async function twoDispatchers(t: Test) {
-  const first = await new Telepathine(0).start().ready()
-  const second = await new Telepathine(0, [first.name]).start().joined()
-  t.teardown(() => Promise.all([first.stop(), second.stop()]))
-  await until(() => first.livePeers().length === 1)
-  return [first, second].map((peer) => new Dispatcher(peer))
-}
+/** Fake timers are global, and the peers lose their timers with them. So each case has a process of its own. */
+async function underFakeTimers(t: Test, before: string, stop: string) {
+  const code = `
+    import { mock } from 'node:test'
+    import { setImmediate as turn } from 'node:timers/promises'
+    import { Telepathine } from '${sourceOf('telepathine')}'
+    import { Dispatcher } from '${sourceOf('telepathine/work')}'
 
-/** Whether the stop resolves without a timer or input. Fake timers are global, so these tests have their own process. */
-async function endsUnderFakeTimers(stop: () => Promise<void>) {
-  const nextTurn = new Promise((resolve) => setImmediate(resolve, false))
-  const clock = sinon.useFakeTimers({ toFake: ['setTimeout', 'setImmediate'] })
-  const hasEnded = await Promise.race([stop().then(() => true), nextTurn])
-  clock.tick(0)
-  clock.restore()
-  return hasEnded
+    const first = await new Telepathine(0).start().ready()
+    const second = await new Telepathine(0, [first.name]).start().joined()
+    const [work, caller] = [first, second].map((peer) => new Dispatcher(peer))
+    let finish
+    const withdraw = work.serve('slow', () => new Promise((resolve) => (finish = resolve)))
+    while (first.livePeers().length === 0 || caller.workers('slow').length === 0) await turn()
+    ${before}
+    const nextTurn = turn('waits')
+    mock.timers.enable()
+    console.log(await Promise.race([${stop}.then(() => 'ended'), nextTurn]))
+    process.exit()`
+  const script = new Script(t, await scriptFile(t, code))
+  await script.ended
+  return script.lines[0]
 }
 
 t.test('an unused worker beside another peer stops under fake timers', async (t) => {
-  const [work] = await twoDispatchers(t)
-  work.serve('echo', String)
-  t.ok(await endsUnderFakeTimers(() => work.stop()))
+  t.equal(await underFakeTimers(t, '', 'work.stop()'), 'ended')
 })
 
 t.test('a withdrawal with a running call ends under fake timers', async (t) => {
-  const [work, caller] = await twoDispatchers(t)
-  const [begun, result] = [deferred(), deferred<string>()]
-  const withdraw = work.serve('slow', () => (begun.resolve(), result.promise))
-  const answer = caller.request('slow')
-  await begun.promise
-  result.resolve('done')
-  t.ok(await endsUnderFakeTimers(withdraw))
-  t.equal(await answer, 'done')
+  const before = `caller.request('slow'); while (finish === undefined) await turn(); finish()`
+  t.equal(await underFakeTimers(t, before, 'withdraw()'), 'ended')
 })
