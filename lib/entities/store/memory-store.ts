@@ -1,3 +1,4 @@
+import { every } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
 import { hash32 } from '../../common/pure/hash.js'
 import type { Clock } from '../../common/time/clock.js'
@@ -13,6 +14,8 @@ import { Semaphore } from '../../common/async/semaphore.js'
 const askMs = 5_000
 /** Time in which hosts that begin together learn of each other. */
 const settleMs = 100
+/** That time passes in steps. A blocked event loop learns nothing, and uses up only one of them. */
+const settleSteps = 5
 /** How long the last host waits for a successor, which may announce the type only after its `joined()`. */
 const successorMs = 500
 /** The states of a shard are sent in parts of about this size. */
@@ -55,6 +58,7 @@ export class MemoryStore implements Store {
   /** Limits the bytes on their way to each peer. Too many at once would all time out, and again at each retry. */
   readonly #sending = new Map<string, Semaphore>()
   readonly #settledAt: number
+  #stepsLeft = settleSteps
   #token = 0
   #isEnded = false
 
@@ -67,12 +71,16 @@ export class MemoryStore implements Store {
 
   start(): void {
     this.#parts.events.ready(noQueue, '')
+    const cancel = every(this.#parts.clock, settleMs / settleSteps, () => {
+      if (--this.#stepsLeft === 0) cancel()
+    })
   }
 
   async claim(shard: number): Promise<string | undefined> {
     const { port, registry } = this.#parts.router
     // a peer that has not joined would take itself for the only host
     if (!port.hasJoined || this.#parts.clock.now() < this.#settledAt) return undefined
+    if (this.#stepsLeft > 0 && port.peer.livePeers().length > 0) return undefined
     const view = this.#view()
     const others = registry.endpoints(this.#service).filter(({ peer }) => peer !== port.name)
     const answers = await Promise.all(others.map(({ peer }) => this.#ask(peer, [Ask.isFree, shard, view])))

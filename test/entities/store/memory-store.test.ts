@@ -1,5 +1,5 @@
 import t from 'tap'
-import { defineEntity } from '../../../lib/entities/index.js'
+import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { shardOf } from '../../../lib/entities/placement.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { Cluster, counter, keysOf } from '../fixtures/cluster.js'
@@ -14,6 +14,16 @@ const text = () =>
       remove: (entity) => entity.delete(),
     },
   })
+
+t.test('two new hosts whose event loops are blocked begin each entity once', async (t) => {
+  const cluster = await Cluster.of(text, { hasQueue: false, peers: 2 })
+  const Count = defineEntity('count', { state: () => 0, methods: { add: (entity) => ++entity.state } })
+  const hosts = cluster.members.map(({ work }) => new Entities(work, Count))
+  const counts = keysOf(20).map((key) => Promise.all(hosts.map((host) => host.get(key).add())))
+  for (const index of [0, 1]) cluster.sim.pause(index, 150)
+  const pairs = await cluster.until(Promise.all(counts))
+  t.strictSame(new Set(pairs.map((pair) => pair.sort().join())), new Set(['1,2']))
+})
 
 t.test('a shard that is larger than one message moves whole', async (t) => {
   const cluster = await Cluster.of(text, { hasQueue: false, peers: 1 })
