@@ -1,5 +1,5 @@
 import { every } from '../../common/async/timers.js'
-import { sleep } from '../../common/async/wait.js'
+import { deferred, sleep } from '../../common/async/wait.js'
 import { hash32 } from '../../common/pure/hash.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { Caller } from '../../work/client/caller.js'
@@ -14,8 +14,9 @@ import { Semaphore } from '../../common/async/semaphore.js'
 const askMs = 5_000
 /** Time in which hosts that begin together learn of each other. */
 const settleMs = 100
-/** That time passes in steps. A blocked event loop learns nothing, and uses up only one of them. */
-const settleSteps = 5
+/** A blocked event loop learns nothing in that time. So the loop must also have turned this often, `turnMs` apart. */
+const settleTurns = 4
+const turnMs = 4
 /** How long the last host waits for a successor, which may announce the type only after its `joined()`. */
 const successorMs = 500
 /** The states of a shard are sent in parts of about this size. */
@@ -58,7 +59,8 @@ export class MemoryStore implements Store {
   /** Limits the bytes on their way to each peer. Too many at once would all time out, and again at each retry. */
   readonly #sending = new Map<string, Semaphore>()
   readonly #settledAt: number
-  #stepsLeft = settleSteps
+  readonly #turned = deferred()
+  #turns = 0
   #token = 0
   #isEnded = false
 
@@ -71,8 +73,10 @@ export class MemoryStore implements Store {
 
   start(): void {
     this.#parts.events.ready(noQueue, '')
-    const cancel = every(this.#parts.clock, settleMs / settleSteps, () => {
-      if (--this.#stepsLeft === 0) cancel()
+    const cancel = every(this.#parts.clock, turnMs, () => {
+      if (++this.#turns < settleTurns) return
+      cancel()
+      this.#turned.resolve()
     })
   }
 
@@ -80,7 +84,7 @@ export class MemoryStore implements Store {
     const { port, registry } = this.#parts.router
     // a peer that has not joined would take itself for the only host
     if (!port.hasJoined || this.#parts.clock.now() < this.#settledAt) return undefined
-    if (this.#stepsLeft > 0 && port.peer.livePeers().length > 0) return undefined
+    if (this.#turns < settleTurns && port.peer.livePeers().length > 0) await this.#turned.promise
     const view = this.#view()
     const others = registry.endpoints(this.#service).filter(({ peer }) => peer !== port.name)
     const answers = await Promise.all(others.map(({ peer }) => this.#ask(peer, [Ask.isFree, shard, view])))
@@ -110,6 +114,7 @@ export class MemoryStore implements Store {
 
   async end(): Promise<void> {
     this.#isEnded = true
+    this.#turned.resolve()
     let unsent = 0
     for (const ownership of this.#shards.values()) {
       if (ownership.isEnded) unsent += ownership.states.size

@@ -25,6 +25,18 @@ t.test('two new hosts whose event loops are blocked begin each entity once', asy
   t.strictSame(new Set(pairs.map((pair) => pair.sort().join())), new Set(['1,2']))
 })
 
+t.test('a new host answers soon after a block of its event loop', async (t) => {
+  for (const startMs of [0, 20]) {
+    const cluster = await Cluster.of(text, { hasQueue: false, peers: 2 })
+    const Echo = defineEntity('echo', { state: () => 0, methods: { key: ({ key }) => key } })
+    const host = new Entities(cluster.members[0]!.work, Echo)
+    const answer = host.get('a', { timeout: 850 }).key()
+    await cluster.sim.run(startMs)
+    cluster.sim.pause(0, 800)
+    t.equal(await cluster.until(answer), 'a')
+  }
+})
+
 t.test('a shard that is larger than one message moves whole', async (t) => {
   const cluster = await Cluster.of(text, { hasQueue: false, peers: 1 })
   const keys = keysOf(5_000).filter((key) => shardOf(key) === shardOf('key 0'))
