@@ -597,7 +597,7 @@ t.test('a message of a topic reaches its subscribers in order, and no other proc
   await work.waitFor('topic:news', { count: 2 })
   const numbers = Array.from({ length: 3_000 }, (_, i) => i)
   await Promise.all(numbers.map((n) => near.publish('news', n)))
-  await until(() => there.length === 3_000)
+  await until(() => here.length >= 3_000 && there.length >= 3_000)
   t.strictSame([here.join(), there.join(), errors.length], [numbers.join(), numbers.join(), 3_000])
   t.equal(idleWork.stats.served, 0)
   for (const each of [endBroken, end, end]) each()
