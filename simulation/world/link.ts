@@ -2,8 +2,9 @@ import { thresholds } from '../../lib/common/pure/thresholds.js'
 import type { LinkDown } from '../../lib/net/transport.js'
 import type { Machine, Socket } from './machine.js'
 import type { Network } from './network.js'
-import { Pacer, segmentBytes } from './pacer.js'
+import { Pacer } from './pacer.js'
 import type { ScheduledEvent } from './queue.js'
+import { segmentBytes } from './send-queue.js'
 
 /** The transport at one end of a link. Each socket is one. */
 export interface LinkOwner extends Socket {
@@ -42,7 +43,8 @@ const lowWaterBytes = (): number => thresholds.queuedBytesHigh / 8
 
 /**
  * One end of a simulated TCP connection. Frames arrive in order or not at all. Lost segments are retransmitted, so loss
- * shows as delay. If nothing gets through, frames wait, and after a timeout the connection breaks.
+ * shows as delay. If nothing gets through, frames wait, and after a timeout the connection breaks. Under a limit of
+ * bandwidth, small frames overtake large ones before they are sent.
  */
 export class Link {
   readonly owner: LinkOwner
@@ -50,7 +52,7 @@ export class Link {
   readonly #network: Network
   #state: 'dialling' | 'up' | 'down' = 'dialling'
   #other: Link | undefined
-  /** Exists once a frame has met a limit of bandwidth. All later frames pass through it, and so keep their order. */
+  /** Exists once a frame has met a limit of bandwidth. All later frames pass through it, so it alone sets their order. */
   #pacer: Pacer | undefined
   /** Frames that are not sent yet. */
   #waiting: Uint8Array[] = []

@@ -1,9 +1,7 @@
 import type { Bottleneck } from './bandwidth.js'
 import type { Machine } from './machine.js'
 import type { Network } from './network.js'
-
-/** Largest TCP segment. */
-export const segmentBytes = 1_400
+import { segmentBytes, SendQueue } from './send-queue.js'
 
 /** Headers of IPv4 and TCP. */
 const segmentHeaderBytes = 40
@@ -32,8 +30,8 @@ export class Pacer {
   readonly #from: Machine
   readonly #to: Machine
   readonly #link: PacedLink
-  readonly #frames: Uint8Array[] = []
-  /** Bytes of the first frame that were queued. */
+  readonly #queue = new SendQueue()
+  /** Bytes of the first chunk that were queued. */
   #sentBytes = 0
   #segment: Segment | undefined
   #onEmpty: (() => void) | undefined
@@ -51,20 +49,20 @@ export class Pacer {
   }
 
   add(frame: Uint8Array): void {
-    this.#frames.push(frame)
+    this.#queue.add(frame)
     this.resume()
   }
 
   /** Calls `then` once all frames are forwarded. */
   finish(then: () => void): void {
-    if (this.#frames.length === 0) then()
+    if (this.#queue.first === undefined) then()
     else this.#onEmpty = then
   }
 
   /** Drops all frames, and returns their number. */
   clear(): number {
     this.#sentBytes = 0
-    return this.#frames.splice(0).length
+    return this.#queue.clear()
   }
 
   /** Queues the segment anew if a limit has changed. Under the former one, it could wait for minutes. */
@@ -85,9 +83,9 @@ export class Pacer {
   /** Forwards the frames that have passed, and queues the next segment. */
   resume(): void {
     while (!this.isSending && !this.#link.isBlocked()) {
-      const [frame] = this.#frames
-      if (frame === undefined) return this.#onEmpty?.()
-      const bytes = Math.min(segmentBytes, frame.length - this.#sentBytes)
+      const chunk = this.#queue.first
+      if (chunk === undefined) return this.#onEmpty?.()
+      const bytes = Math.min(segmentBytes, chunk.bytes - this.#sentBytes)
       const us = bytes === 0 ? 0 : this.#network.queueUs(this.#from, this.#to, 'stream', bytes + segmentHeaderBytes)
       if (us > 0) {
         this.#sentBytes += bytes
@@ -95,8 +93,8 @@ export class Pacer {
         this.#network.time.after(us, { run: () => this.#end(segment) })
       } else {
         this.#sentBytes = 0
-        this.#frames.shift()
-        this.#link.forward(frame)
+        this.#queue.shift()
+        if (chunk.frame !== undefined) this.#link.forward(chunk.frame)
       }
     }
   }

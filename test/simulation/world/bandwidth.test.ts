@@ -70,16 +70,27 @@ for (const [index, name] of (['sendBytesPerSecond', 'receiveBytesPerSecond'] as 
   })
 }
 
+t.test('a small frame overtakes a large one, except for the two chunks that are written', async (t) => {
+  const { world, network, a, b } = connected()
+  network.throttle(0, { sendBytesPerSecond: rate })
+  sendSegments(a, b, 1_000)
+  world.run(5)
+  sendSegments(a, b, 1)
+  world.run(20_000)
+  t.strictSame(sizes(b), ['frame 1400 bytes', 'frame 1400000 bytes'])
+  t.strictSame(times(b), [950, 10_010])
+})
+
 t.test('heal releases the frames that wait, in their order', async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
   network.throttle(1, { receiveBytesPerSecond: rate })
-  sendSegments(a, b, 100)
+  sendSegments(a, b, 40)
   world.run(95)
   network.heal()
   sendSegments(a, b, 1)
   world.run(100)
-  t.strictSame(sizes(b), ['frame 140000 bytes', 'frame 1400 bytes'])
+  t.strictSame(sizes(b), ['frame 56000 bytes', 'frame 1400 bytes'])
   t.strictSame(times(b), [95, 95], 'also the segment that was queued')
 })
 
