@@ -29,7 +29,7 @@ export interface GossipStats {
   readonly lagMs: number
   /** Regular exchanges, repairs, and exchanges of both kinds without an answer. */
   readonly exchanges: { readonly regular: number; readonly pulled: number; readonly unanswered: number }
-  /** Suspected losses that are being looked into. */
+  /** Suspected losses that are being looked into, and logs that are being pulled. */
   readonly differences: number
 }
 

@@ -93,6 +93,19 @@ export class Ring {
     return arcs
   }
 
+  /** Cuts members out of an arc, so that no relay sends to them. The rest after each gets a head of its own. */
+  without(arc: Arc, excluded: ReadonlySet<Member>, reachable: (member: Member) => boolean): Arc[] {
+    const { head, until } = arc
+    const distance = (place: number): number => (place - this.#place(head)) >>> 0
+    let first = excluded.has(head) ? head : undefined
+    for (const member of excluded)
+      if (distance(this.#place(member)) < distance(first === undefined ? until : this.#place(first))) first = member
+    if (first === undefined) return [arc]
+    const after = until === this.#place(first) ? [] : this.arcs(first, until, 1, reachable)
+    const rest = after.flatMap((each) => this.without(each, excluded, reachable))
+    return first === head ? rest : [{ head, until: this.#place(first) }, ...rest]
+  }
+
   /** Index of a position, or where it would be inserted. Names decide between equal positions. */
   #find(place: number, name: string): number {
     const members = this.#members

@@ -601,19 +601,28 @@ t.test('tombstones are held while the log is sent, up to a time limit', async (t
   owner.set('a', '1')
   owner.set('b', '2')
   owner.delete('a')
-  const releases = [owner.space.keyed.holdTombstones(start), owner.space.keyed.holdTombstones(start)]
-  t.notOk(collected('a', start + 2 * graceMs))
-  releases[0]?.()
-  t.notOk(collected('a', start + 3 * graceMs), 'one transfer is still in progress')
+  /** Lets time pass while transfers renew their hold. */
+  const hold = (from: number, until: number): void => {
+    for (let now = from; now < until; now += graceMs / 10) {
+      owner.space.keyed.holdTombstones(now)
+      owner.expire(now)
+    }
+  }
+  hold(start, start + 3 * graceMs)
+  t.notOk(collected('a', start + 3 * graceMs))
   t.equal(owner.space.gcVersion, 0)
-  releases[1]?.()
-  t.ok(collected('a', start + 4 * graceMs))
+  const late = start + 5 * graceMs + 15_000
+  t.ok(collected('a', late), 'the transfer has ended')
   t.equal(owner.space.gcVersion, 3)
-  const late = start + 4 * graceMs
-  owner.delete('b', late)
-  owner.space.keyed.holdTombstones(late)
-  t.notOk(collected('b', late + 9 * graceMs))
-  t.ok(collected('b', late + 12 * graceMs))
+  owner.delete('b', late + graceMs)
+  hold(late + graceMs, late + 10 * graceMs)
+  t.notOk(collected('b', late + 10 * graceMs))
+  hold(late + 10 * graceMs, late + 12 * graceMs)
+  t.ok(collected('b', late + 12 * graceMs), 'transfers without end do not keep it')
+  owner.set('c', '3')
+  owner.delete('c', late + 12 * graceMs)
+  hold(late + 12 * graceMs, late + 15 * graceMs)
+  t.notOk(collected('c', late + 15 * graceMs), 'a later transfer gets a hold again')
 })
 
 t.test('a copy drops entries beyond twice maxStateBytes', async (t) => {

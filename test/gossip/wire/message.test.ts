@@ -22,7 +22,7 @@ t.test('a header survives encoding, in the expected number of bytes', async (t) 
 
 t.test('the first bytes and the kinds are fixed', async (t) => {
   t.same(header().source.slice(0, 3), Uint8Array.of(0x74, 1, 4))
-  t.same(Object.values(Message), [1, 2, 3, 4, 5, 6, 7])
+  t.same(Object.values(Message), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10])
 })
 
 t.test('messages of other protocols, versions and clusters are distinguished', async (t) => {
