@@ -4,6 +4,7 @@ import { printWarning } from '../../common/warnings.js'
 import type { Notice } from '../../gossip/effects.js'
 import type { LinkDown } from '../../net/transport.js'
 import type { Problem } from '../health/problems.js'
+import { LagCheck } from './lag.js'
 import { LimitCheck } from './limits.js'
 import { MissedEventCheck } from './missed-events.js'
 import type { CheckParts } from './parts.js'
@@ -26,6 +27,7 @@ interface Checks {
   readonly seeds: SeedCheck
   readonly paths: PathCheck
   readonly standstill: StandstillCheck
+  readonly lag: LagCheck
   readonly refusals: RefusalCheck
   readonly limits: LimitCheck
   readonly missed: MissedEventCheck
@@ -82,6 +84,7 @@ export class Diagnosis {
       seeds: new SeedCheck(parts),
       paths: new PathCheck(parts, () => this.#complainants()),
       standstill: new StandstillCheck(parts),
+      lag: new LagCheck(parts),
       refusals: new RefusalCheck(parts),
       limits: new LimitCheck(parts),
       missed: new MissedEventCheck(parts, (peer) => this.of(peer)),
@@ -172,6 +175,7 @@ export class Diagnosis {
       this.#warnOfSeeds()
       checks?.paths.check(checkMs)
       checks?.standstill.check(checkMs)
+      checks?.lag.check(now)
       checks?.limits.check(now)
       checks?.missed.check()
       problems.expire()

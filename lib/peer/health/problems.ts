@@ -21,6 +21,7 @@ export const problemKinds = [
   'cluster',
   'clock',
   'stall',
+  'lag',
   'limit',
   'queue',
   'push',

@@ -1,0 +1,35 @@
+import { type CheckParts, conditionLastsMs, firstFew } from './parts.js'
+
+/** A burst or a short outage is over sooner. */
+const patienceMs = 5_000
+
+/** Finds the peers that stay behind this peer's updates, and notices when this peer stays behind others. */
+export class LagCheck {
+  readonly #parts: CheckParts
+  /** Since when each peer has lagged, this one included. */
+  #since = new Map<string, number>()
+
+  constructor(parts: CheckParts) {
+    this.#parts = parts
+  }
+
+  check(now: number): void {
+    const { gossip } = this.#parts
+    const lags = gossip.lags(now)
+    if (lags === undefined && this.#since.size === 0) return
+    const { readers = [], owners = [] } = lags ?? {}
+    // A newcomer is expected to copy.
+    const peers = owners.length > 0 && gossip.hasJoined ? [gossip.name, ...readers] : readers
+    this.#since = new Map(peers.map((peer) => [peer, this.#since.get(peer) ?? now]))
+    for (const [peer, since] of this.#since) {
+      if (now < since + patienceMs) continue
+      if (peer === gossip.name) this.#report(peer, `this peer lags behind the updates of ${firstFew(owners)}`)
+      else this.#report(peer, `${peer} lags behind the updates of this peer`)
+    }
+  }
+
+  #report(subject: string, cause: string): void {
+    const remedy = 'if it lasts, write less, or check the bandwidth and the event loop of the peer that lags'
+    this.#parts.problems.report({ kind: 'lag', subject, cause, remedy }, conditionLastsMs)
+  }
+}
