@@ -64,6 +64,7 @@ const labels = {
   spreadFairness: ['delivered from the slowest writer', '% of the fastest'],
   newsBytesPerPeerPerSecond: ['broadcast traffic', 'bytes/s per peer'],
   repairBytesPerPeerPerSecond: ['anti-entropy traffic', 'bytes/s per peer'],
+  movedPerNewByte: ['bytes moved for each new byte'],
   cutOff: ['peers that consider another dead'],
   // gray
   faultSeconds: ['duration of each fault', 's'],

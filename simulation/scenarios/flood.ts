@@ -29,6 +29,8 @@ export class Flood {
   readonly #valueBytes: number
   readonly #untilMs: number
   readonly #updatesEach: number
+  #receivedBytes = 0
+  #newBytes = 0
 
   constructor(cluster: Cluster, settings: { everyMs: number; valueBytes: number; untilMs: number; updates: number }) {
     this.#cluster = cluster
@@ -49,9 +51,17 @@ export class Flood {
     cluster.onNotice = (observer, notice) => {
       if (notice.kind === 'drain') (this.writers[observer.index] as Writer).isWaiting = false
       const writer = notice.kind === 'set' ? byName.get(notice.peer) : undefined
-      if (notice.kind === 'set' && writer !== undefined) writer.known[observer.index] = numberOf(notice.value)
+      if (notice.kind !== 'set' || writer === undefined) return
+      writer.known[observer.index] = numberOf(notice.value)
+      if (writer.peer !== observer) this.#newBytes += notice.value.length
     }
+    cluster.world.onDelivery = (_, bytes) => (this.#receivedBytes += bytes.length)
     for (const writer of this.writers) this.#next(writer)
+  }
+
+  /** Bytes of all received messages, for each byte of a value that was new to its receiver; 0 before the first. */
+  get movedPerNewByte(): number {
+    return this.#newBytes === 0 ? 0 : this.#receivedBytes / this.#newBytes
   }
 
   /** For each ordered pair of peers, the age of the oldest missing update, milliseconds; 0: none is missing. */

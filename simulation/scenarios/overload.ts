@@ -10,8 +10,8 @@ const settleMs = 5_000
 const setEveryMs = 10
 const valueBytes = 1_000
 
-/** Bandwidth of each machine: less than the updates of all peers need. */
-const uplinkBytesPerSecond = 2_000_000
+/** What each machine can send: less than the updates of all peers need. */
+const sendBytesPerSecond = 2_000_000
 
 /** Interval between two samples of the staleness. */
 const sampleEveryMs = 100
@@ -36,7 +36,7 @@ export const overload: Scenario = {
     const cluster = new Cluster({ peers, seed: settings.seed, conditions: { loss, latencyMs } })
     const isAssembled = cluster.assemble(progress)
     cluster.world.run(settleMs)
-    for (const { machine } of cluster.peers) machine.uplinkBytesPerSecond = uplinkBytesPerSecond
+    for (const { index } of cluster.peers) cluster.world.network.throttle(index, { sendBytesPerSecond })
     const floodMs = seconds * 1_000
     const untilMs = cluster.nowMs + floodMs
     const updates = settings.times ?? Infinity
@@ -78,6 +78,7 @@ export const overload: Scenario = {
         spreadFairness: fairness(known),
         newsBytesPerPeerPerSecond: rounded(news.bytes / peers / seconds),
         repairBytesPerPeerPerSecond: rounded(repair.bytes / peers / seconds),
+        movedPerNewByte: rounded(flood.movedPerNewByte),
         cutOff,
         convergedMs: rounded(cluster.nowMs - endedMs),
       },

@@ -62,10 +62,6 @@ export class Machine {
   /** Its bandwidth for sending and for receiving; undefined: no limit. */
   sending: Bottleneck | undefined
   receiving: Bottleneck | undefined
-  /** The harsher limit of the scenario `overload`: one queue for all that it sends, so frames crowd out datagrams. */
-  uplinkBytesPerSecond = Infinity
-  /** Time at which the uplink has sent all messages so far. */
-  uplinkFreeAtUs = 0
   /** Messages that it has sent. */
   readonly sent: Readonly<Record<TrafficClass, Count>> = noTraffic()
   /** Called before any code runs on this machine. The simulation then lets promises settle. */

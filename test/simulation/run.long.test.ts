@@ -60,7 +60,10 @@ t.test('every scenario succeeds and reports its figures', async (t) => {
     join: [{ peers: 10, times: 2 }, ['knowsAllMaxMs', 'knownByAllMaxMs']],
     churn: [{ peers: 10, times: 20 }, ['convergedMs']],
     partition: [{ peers: 9, seconds: 10 }, ['splitMs', 'convergedMs']],
-    overload: [{ peers: 5, seconds: 2 }, ['slowed', 'refused', 'staleP50Share', 'staleMaxShare', 'spreadFairness']],
+    overload: [
+      { peers: 5, seconds: 2 },
+      ['slowed', 'refused', 'staleP50Share', 'staleMaxShare', 'spreadFairness', 'movedPerNewByte'],
+    ],
     gray: [{ peers: 3, seconds: 1 }, ['faultSeconds', 'convergedMs']],
     chaos: [{ peers: 4, steps: 50 }, ['convergedMs']],
     signed: [{ peers: 4, steps: 50 }, ['convergedMs']],

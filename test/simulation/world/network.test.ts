@@ -153,17 +153,6 @@ t.test('an MTU drops the datagrams that exceed it with their headers, in one dir
   t.strictSame(b.events, [`datagram ${a.machine.name} 1400 bytes`])
 })
 
-t.test('a slow uplink queues datagrams and drops those that would wait too long', async (t) => {
-  const { world, hosts: two } = hosts(2, { latencyMs: [0, 0] })
-  const [a, b] = pair(two)
-  a.machine.uplinkBytesPerSecond = 10_000
-  for (let i = 0; i < 20; i++) a.transport.sendDatagram(b.machine.name, [new Uint8Array(100)])
-  world.run(1_000)
-  t.equal(b.events.length, 11, '100 ms of datagrams, and the first')
-  t.equal(b.eventsAtMs[0], 10)
-  t.equal(b.eventsAtMs[10], 110)
-})
-
 t.test('invalid conditions and peers are refused', async (t) => {
   const { world } = hosts(2)
   t.throws(() => world.network.set({ loss: 2 }), { message: 'loss must be from 0 to 1, got 2' })

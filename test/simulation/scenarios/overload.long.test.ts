@@ -1,0 +1,20 @@
+import t from 'tap'
+import { overload } from '../../../simulation/scenarios/overload.js'
+
+t.test('without loss, the bytes moved for each new byte agree with the bytes that the peers sent', async (t) => {
+  const [peers, seconds, valueBytes] = [3, 2, 1_000]
+  const { figures } = overload.run({ seed: 1, peers, seconds, loss: 0 }, () => {})
+  const sentBytes =
+    (Number(figures.newsBytesPerPeerPerSecond) + Number(figures.repairBytesPerPeerPerSecond)) * peers * seconds
+  const expected = sentBytes / (Number(figures.accepted) * valueBytes * (peers - 1))
+  const moved = Number(figures.movedPerNewByte)
+  t.ok(Math.abs(moved / expected - 1) < 0.05, `${moved} beside ${expected}`)
+})
+
+t.test('the links limit the updates that reach the other peers', async (t) => {
+  // Each peer writes 100 values of 1 kB a second for 29 others, and its link carries 69 of them.
+  const { figures, isConverged } = overload.run({ seed: 1, peers: 30, seconds: 0.2, loss: 0 }, () => {})
+  const spread = Number(figures.spreadPerPeerPerSecond)
+  t.ok(spread < 75, `${spread} updates a second`)
+  t.ok(isConverged)
+})
