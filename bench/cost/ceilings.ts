@@ -1,5 +1,5 @@
 /** The release that the sources are compared with. */
-export const baseline = '1.5.0'
+export const baseline = '1.6.0'
 
 /**
  * The highest allowed ratio of each row to the baseline. A gain lowers its ceiling. A commit may raise a ceiling only
@@ -10,7 +10,7 @@ export const ceilings: Readonly<Record<string, Readonly<Record<string, number>>>
   objects: { instructions: 1.05 },
   sets: { instructions: 1.04 },
   map: { instructions: 1.02 },
-  newcomer: { instructions: 1.01 },
+  newcomer: { instructions: 1.03 },
   listing: { instructions: 1.05 },
   calls: { instructions: 1.02 },
   call: { instructions: 1.05 },
@@ -25,7 +25,6 @@ export const ceilings: Readonly<Record<string, Readonly<Record<string, number>>>
   set: { instructions: 1.05 },
   spreading: { datagrams: 1.02, bytes: 1.05 },
   counter: { bytes: 1.05 },
-  // A healing opens more connections than in the baseline, and both phases together far fewer.
-  split40: { 'bytes, split': 1.05, 'connections, split': 0.55, 'bytes, healing': 0.25, 'connections, healing': 1.3 },
-  split80: { 'bytes, split': 1.05, 'connections, split': 0.33, 'bytes, healing': 0.12, 'connections, healing': 1.6 },
+  split40: { 'bytes, split': 1.05, 'connections, split': 1.25, 'bytes, healing': 1.35, 'connections, healing': 1.2 },
+  split80: { 'bytes, split': 1.05, 'connections, split': 1.25, 'bytes, healing': 1.35, 'connections, healing': 1.2 },
 }
