@@ -27,4 +27,5 @@ export const ceilings: Readonly<Record<string, Readonly<Record<string, number>>>
   counter: { bytes: 1.05 },
   split40: { 'bytes, split': 1.05, 'connections, split': 1.25, 'bytes, healing': 1.35, 'connections, healing': 1.2 },
   split80: { 'bytes, split': 1.05, 'connections, split': 1.25, 'bytes, healing': 1.35, 'connections, healing': 1.2 },
+  narrow: { bytes: 0.2 },
 }

@@ -1,8 +1,8 @@
 /** A partition and its healing. Loopback cannot be split, so each package runs them in its own simulator. */
 import { subscribe } from 'node:diagnostics_channel'
 import type { LinkDownMessage } from '../../lib/diagnostics.js'
-import type { Simulation } from '../../simulation/index.js'
 import type { Stage } from './probe/stage.js'
+import { checkConsistent, checkMembers, simulate } from './simulated.js'
 import type { Counts } from './workload.js'
 
 const formingMs = 8_000
@@ -11,9 +11,7 @@ const phaseMs = 10_000
 
 /** Splits a cluster in halves, in which each peer writes a key. The counts are means for one peer. */
 export async function partition(stage: Stage, size: number): Promise<Counts> {
-  const { Simulation } = await stage.loadSimulation()
-  // A flag of V8 seeds `Math.random`.
-  const sim = new Simulation({ peers: size, seed: Math.floor(Math.random() * 2 ** 31), loss: 0.01 })
+  const sim = await simulate(stage, { peers: size, loss: 0.01 })
   const connections = countConnections()
   const runPhase = async (): Promise<{ bytes: number; connections: number }> => {
     const [bytesBefore, connectionsBefore] = [sim.stats().bytes, connections()]
@@ -33,8 +31,7 @@ export async function partition(stage: Stage, size: number): Promise<Counts> {
   sim.heal()
   const healing = await runPhase()
   checkMembers(sim, 'after the healing', () => true)
-  const [fault] = [...sim.differences(), ...sim.violations.map(({ invariant, found }) => `${invariant}: ${found}`)]
-  if (fault !== undefined) throw new Error(`the healed cluster must be consistent, got ${fault}`)
+  checkConsistent(sim)
 
   return {
     'bytes, split': split.bytes,
@@ -53,14 +50,4 @@ function countConnections(): () => number {
     if ((message as LinkDownMessage).how !== 'closed') count++
   })
   return () => count
-}
-
-/** Throws unless each peer lists exactly the peers that it reaches. A cluster that does nothing would look cheap. */
-function checkMembers({ peers }: Simulation, when: string, reaches: (i: number, j: number) => boolean): void {
-  for (const [i, peer] of peers.entries()) {
-    const live = new Set(peer.livePeers())
-    const wrong = peers.find(({ name }, j) => j !== i && live.has(name) !== reaches(i, j))
-    if (wrong === undefined) continue
-    throw new Error(`${peer.name} must ${live.has(wrong.name) ? 'not list' : 'list'} ${wrong.name} as alive ${when}`)
-  }
 }

@@ -2,6 +2,7 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { Telepathine } from '../../lib/index.js'
+import { catchUp } from './catch-up.js'
 import type * as DatabaseWorkloads from './database-workloads.js'
 import { partition } from './partition.js'
 import type { Stage } from './probe/stage.js'
@@ -46,6 +47,7 @@ export const workloads: Readonly<Record<string, Workload>> = {
   counter: { kind: 'traffic', about: 'memory of one of 10,000 counters on a peer', count: counters },
   split40: inHalves(40),
   split80: inHalves(80),
+  narrow: { kind: 'traffic', about: 'a returning peer gets 3 MB of keys at 2 Mbit/s', count: catchUp },
 }
 
 async function events(stage: Stage, count: number, valueOf: (i: number) => unknown): Promise<Round> {

@@ -1,0 +1,25 @@
+/** A cluster in the simulator of the measured package, for networks that loopback cannot imitate. */
+import type { Simulation, SimulationOptions } from '../../simulation/index.js'
+import type { Stage } from './probe/stage.js'
+
+export async function simulate(stage: Stage, options: SimulationOptions): Promise<Simulation> {
+  const { Simulation } = await stage.loadSimulation()
+  // A flag of V8 seeds `Math.random`.
+  return new Simulation({ ...options, seed: Math.floor(Math.random() * 2 ** 31) })
+}
+
+/** Throws if the peers disagree, or have violated an invariant. */
+export function checkConsistent(sim: Simulation): void {
+  const [fault] = [...sim.differences(), ...sim.violations.map(({ invariant, found }) => `${invariant}: ${found}`)]
+  if (fault !== undefined) throw new Error(`the healed cluster must be consistent, got ${fault}`)
+}
+
+/** Throws unless each peer lists exactly the peers that it reaches. A cluster that does nothing would look cheap. */
+export function checkMembers({ peers }: Simulation, when: string, reaches: (i: number, j: number) => boolean): void {
+  for (const [i, peer] of peers.entries()) {
+    const live = new Set(peer.livePeers())
+    const wrong = peers.find(({ name }, j) => j !== i && live.has(name) !== reaches(i, j))
+    if (wrong === undefined) continue
+    throw new Error(`${peer.name} must ${live.has(wrong.name) ? 'not list' : 'list'} ${wrong.name} as alive ${when}`)
+  }
+}
