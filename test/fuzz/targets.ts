@@ -51,6 +51,10 @@ function recorded(): Uint8Array[] {
     share(other.gossip, `s${i % 4}`, i + 1, cluster.now)
     cluster.run(60)
   }
+  // The newcomer pulls these, and a batch takes two parts.
+  for (const key of ['long', 'l'.repeat(900)]) one.set(key, 'z'.repeat(key.length < 5 ? 9_000 : 17_000))
+  cluster.add().start(1, [one])
+  cluster.run(100)
   const late = cluster.add({ maxValueBytes: 100 })
   share(late.gossip, 'own', 1, cluster.now)
   late.start(1, [one])

@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import { identify } from '../../../lib/gossip/identity.js'
 import { Member } from '../../../lib/gossip/membership/member.js'
-import { Ring } from '../../../lib/gossip/membership/ring.js'
+import { Ring, type Arc } from '../../../lib/gossip/membership/ring.js'
 import { holds } from '../../fixtures/holds.js'
 import { nameOf, stranger } from '../fixtures/members.js'
 
@@ -40,6 +40,23 @@ function broadcast(
   relay(origin, origin.identity.places[which])
   return got
 }
+
+t.test('arcs without some members reach each of the others exactly once', async () => {
+  holds(
+    fc.property(some, which, fc.integer({ min: 1, max: 9 }), fc.array(fc.nat()), (members, which, count, picks) => {
+      const [origin, ...others] = members as [Member, ...Member[]]
+      const ring = ringOf(which, members)
+      const excluded = new Set(others.filter((_, i) => picks.some((pick) => pick % others.length === i)))
+      const isKept = (member: Member): boolean => !excluded.has(member)
+      const covered = ({ head, until }: Arc): Member[] =>
+        until === head.identity.places[which] ? [head] : [head, ...ring.arcs(head, until, count, all).flatMap(covered)]
+      const arcs = ring.arcs(origin, origin.identity.places[which], count, isKept)
+      const reached = arcs.flatMap((arc) => ring.without(arc, excluded, isKept)).flatMap(covered)
+      const names = (list: Member[]): string[] => list.map(({ name }) => name).sort()
+      assert.deepEqual(names(reached), names(others.filter(isKept)))
+    }),
+  )
+})
 
 t.test('a broadcast reaches every other member exactly once, on either ring, with any number of arcs', async () => {
   holds(

@@ -76,6 +76,24 @@ for (const options of [{}, { udp: false }, { network }, { network, udp: false }]
   }
 }
 
+t.test('writes from before the join arrive, if the exit follows the join at once', async (t) => {
+  const [server] = await servers(t, 1, {})
+  let count = 0
+  server!.on('set', () => count++)
+  const file = await scriptFile(
+    t,
+    `import { Telepathine } from '${sourceOf('telepathine')}'
+    const peer = new Telepathine(0, ['${server!.name}']).start()
+    for (let n = 0; n < 300; n++) peer.set('key ' + n, 'x'.repeat(1_000))
+    await peer.joined()
+    // The exit's second lasts 30 real ones, so a busy machine stays below it.
+    process.uptime = () => performance.now() / 30_000
+    process.exit(7)`,
+  )
+  t.equal(await new Script(t, file).ended, 7)
+  await until(() => count === 300)
+})
+
 t.test('an exit within a listener hands over, and calls no further listener', async (t) => {
   const [server] = await servers(t, 1, { udp: false })
   const heard: unknown[] = []

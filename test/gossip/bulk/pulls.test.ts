@@ -1,0 +1,142 @@
+import t, { type Test } from 'tap'
+import type { Telepathine } from '../../../lib/index.js'
+import type { Simulation } from '../../../simulation/index.js'
+import { long } from '../../fixtures/long.js'
+import { Arrivals, caller, formed, kinds, range, runUntil, throttle } from '../fixtures/narrow.js'
+
+const text = (bytes: number): string => 'x'.repeat(bytes)
+
+/** Peer 0 holds this much, and a newcomer begins to copy it. */
+async function joining(t: Test, peers: number, count: number, bytes: number, prepare?: (sim: Simulation) => void) {
+  const sim = await formed(t, { peers })
+  const owner = sim.peers[0]!
+  for (const i of range(count)) owner.set(`k${i}`, text(bytes))
+  await sim.run(3_000)
+  prepare?.(sim)
+  const arrivals = new Arrivals(t)
+  const newcomer = sim.add()
+  const hasAll = (): boolean => newcomer.getRemote(owner.name, `k${count - 1}`) !== undefined
+  return { sim, newcomer, arrivals, hasAll }
+}
+
+for (const [name, { write, watch }] of Object.entries(kinds)) {
+  t.test(`a returning peer gets the ${name} that it lacks once, at the speed of its link, beside calls`, async (t) => {
+    const sim = await formed(t, { peers: 4 })
+    const [first, back] = sim.peers as [Telepathine, Telepathine]
+    const beginCalls = caller(sim, first, back)
+    let count = 0
+    watch(back, () => count++)
+    sim.partition([1])
+    await sim.run(5_000)
+    for (const writer of [0, 2, 3]) for (const i of range(100)) write(sim.peers[writer]!, `k${i}`, text(2_000))
+    await sim.run(4_000)
+    const arrivals = new Arrivals(t)
+    sim.heal()
+    throttle(sim, [1], 100_000)
+    await runUntil(sim, () => count > 0 && first.livePeers().includes(back.name))
+    const calls = beginCalls()
+    const ms = await runUntil(sim, () => count === 300)
+    await sim.run(3_000)
+    t.ok(ms < 1.3 * 6_000, `${ms} ms`)
+    t.ok(arrivals.bytes({ self: back.name }) < 1.2 * 600_000, `${arrivals.bytes({ self: back.name })} bytes`)
+    t.ok(calls.length > 20 && Math.max(...calls) < 2_000, `calls took up to ${Math.max(...calls)} ms`)
+  })
+}
+
+t.test('a small repair needs no pull', async (t) => {
+  const sim = await formed(t, { peers: 3 })
+  const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+  sim.partition([1])
+  await sim.run(5_000)
+  for (const i of range(6)) writer.set(`k${i}`, text(1_000))
+  await sim.run(2_000)
+  const arrivals = new Arrivals(t)
+  sim.heal()
+  await runUntil(sim, () => reader.getRemote(writer.name, 'k5') !== undefined)
+  t.equal(arrivals.bytes({ kind: 'pull' }), 0)
+})
+
+const silences = {
+  crashes: (sim: Simulation, source: number) => sim.crash(source),
+  'loses its power': (sim: Simulation, source: number) => sim.crash(source, { silent: true }),
+  stalls: (sim: Simulation, source: number) => sim.pause(source, 30_000),
+}
+
+for (const [name, silence] of Object.entries(silences)) {
+  t.test(`a receiver turns to another source when its source ${name}`, async (t) => {
+    const { sim, newcomer, arrivals, hasAll } = await joining(t, 3, 100, 10_000)
+    throttle(sim, [3], 200_000)
+    await sim.run(2_000)
+    arrivals.clear()
+    await sim.run(200)
+    const source = sim.peers.findIndex(({ name: peer }) => arrivals.bytes({ self: newcomer.name, peer, kind: 'part' }))
+    silence(sim, source)
+    const ms = await runUntil(sim, hasAll)
+    t.ok(ms < 3_000 + 3_500, `${ms} ms for the remaining 3 s`)
+  })
+}
+
+for (const [count, bytes] of [
+  [400, 10_000],
+  [4, 1_000_000],
+] as const) {
+  long(`slow sources do not delay a join with values of ${bytes} bytes`, async (t) => {
+    const { sim, hasAll } = await joining(t, 5, count, bytes, (sim) => throttle(sim, [1, 2, 3, 4], 100_000))
+    throttle(sim, [5], 1e6)
+    const ms = await runUntil(sim, hasAll)
+    t.ok(ms < 1.5 * 4_000, `${ms} ms`)
+  })
+}
+
+t.test('a value that exceeds many windows is pulled once, beside calls', async (t) => {
+  const { sim, newcomer, arrivals, hasAll } = await joining(t, 3, 1, 1e6)
+  const beginCalls = caller(sim, sim.peers[1]!, newcomer)
+  throttle(sim, [3], 100_000)
+  await sim.run(2_000)
+  const calls = beginCalls()
+  await runUntil(sim, hasAll, 12_000)
+  await sim.run(3_000)
+  t.ok(arrivals.bytes({ kind: 'part' }) < 1.1e6, `${arrivals.bytes({ kind: 'part' })} bytes`)
+  t.ok(calls.length > 20 && Math.max(...calls) < 2_000, `calls took up to ${Math.max(...calls)} ms`)
+})
+
+long('a large value arrives although each of its sources is late again and again', async (t) => {
+  // With rare heartbeats, the pauses are too short for a death.
+  const sim = await formed(t, { peers: 2, options: { heartbeatIntervalMS: 3_000 } })
+  const owner = sim.peers[0]!
+  owner.set('large', text(600_000))
+  await sim.run(3_000)
+  const newcomer = sim.add()
+  throttle(sim, [2], 100_000)
+  for (const i of [0, 1]) sim.peers[i]!.every(4_000, () => sim.pause(i, 2_500))
+  await t.resolves(runUntil(sim, () => newcomer.getRemote(owner.name, 'large') !== undefined))
+})
+
+long('a slow join ends while the owner deletes keys all the time', async (t) => {
+  const sim = await formed(t, { peers: 3 })
+  const owner = sim.peers[0]!
+  let serial = 0
+  owner.every(500, () => {
+    owner.delete(`t${serial++}`)
+    owner.set(`t${serial}`, 1)
+  })
+  await sim.run(60_000)
+  for (const i of range(100)) owner.set(`k${i}`, text(10_000))
+  await sim.run(3_000)
+  const newcomer = sim.add()
+  throttle(sim, [3], 100_000)
+  const ms = await runUntil(sim, () => newcomer.getRemote(owner.name, 'k99') !== undefined)
+  t.ok(ms < 1.4 * 10_000, `${ms} ms`)
+})
+
+t.test('calls overtake the broadcast of a large value', async (t) => {
+  const sim = await formed(t, { peers: 2 })
+  const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+  const beginCalls = caller(sim, writer, reader)
+  await sim.run(1_000)
+  throttle(sim, [1], 250_000)
+  writer.set('large', text(3e6))
+  const calls = beginCalls()
+  await runUntil(sim, () => reader.getRemote(writer.name, 'large') !== undefined)
+  t.ok(calls.length > 30 && Math.max(...calls) < 2_000, `calls took up to ${Math.max(...calls)} ms`)
+})

@@ -1,0 +1,79 @@
+/** What a source does for pulls that no honest receiver sends. */
+import t from 'tap'
+import { sumBytes, sumStart } from '../../../lib/common/pure/hash.js'
+import { windowBytesMax } from '../../../lib/gossip/bulk/window.js'
+import { defaultConfig } from '../../../lib/gossip/config.js'
+import { identify } from '../../../lib/gossip/identity.js'
+import { Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
+import { writeUnknown } from '../../../lib/gossip/wire/digest.js'
+import { clusterTag, Message, readHeader, writeHeader } from '../../../lib/gossip/wire/message.js'
+import { listedLogsMax, readPartHead } from '../../../lib/gossip/wire/pull.js'
+import { Cluster } from '../fixtures/cluster.js'
+
+const tag = clusterTag(defaultConfig.cluster)
+const stranger = '10.9.9.9:9000'
+
+/** A lone peer with values of these sizes. */
+function source(sizes: readonly number[]) {
+  const cluster = new Cluster({ maxStateBytes: 64 << 20 })
+  const peer = cluster.add().start(1)
+  const { gossip } = peer
+  for (const [i, size] of sizes.entries()) peer.set(`k${i}`, 'x'.repeat(size))
+  /** Pulls the own log, and returns the parts of the answer. The connection takes them all at once. */
+  const pull = ({ bytes = 16_384, from = 2, held = 0, logs = 1, via = 'stream' as 'stream' | 'datagram' }) => {
+    const writer = new Writer()
+    writeHeader(writer, Message.pull, tag, { name: stranger, incarnation: 1, beat: 1 })
+    for (const number of [1, bytes, held, logs]) writer.varint(number)
+    writer.u48(identify(peer.name, 1).id)
+    for (const number of [from, 0]) writer.varint(number)
+    for (let i = 1; i < logs; i++) writeUnknown(writer, i)
+    const message = writer.take()
+    writer.raw(message)
+    if (via === 'datagram') writer.u32(sumBytes(sumStart, message) >>> 0)
+    gossip.receive(writer.take(), via, stranger, cluster.now)
+    const parts: { offset: number; bytes: number }[] = []
+    for (let before = -1; parts.length > before;) {
+      before = parts.length
+      gossip.tick(cluster.now)
+      for (const send of gossip.takeEffects().sends) {
+        const reader = new Reader(Buffer.concat(send.parts))
+        const header = readHeader(reader, tag)
+        if ('kind' in header && header.kind === Message.part)
+          parts.push({ ...readPartHead(reader), bytes: reader.left })
+      }
+      gossip.backlog(stranger, 0, cluster.now)
+    }
+    return { parts, bytes: parts.reduce((sum, part) => sum + part.bytes, 0) }
+  }
+  return { cluster, gossip, pull }
+}
+
+t.test('a pull gets no more than the largest window, whatever it asks for', async (t) => {
+  const { bytes } = source(Array.from({ length: 24 }, () => 1e6)).pull({ bytes: 2 ** 48 })
+  t.ok(bytes >= windowBytesMax - 4_096 && bytes < windowBytesMax + 1.1e6, `${bytes} bytes`)
+})
+
+t.test('a pull by datagram gets no answer, and one of too many logs is rejected', async (t) => {
+  const { gossip, pull } = source([10_000])
+  t.equal(pull({ via: 'datagram' }).parts.length, 0)
+  t.equal(gossip.stats.rejected, 0)
+  t.equal(pull({ logs: listedLogsMax + 1 }).parts.length, 0)
+  t.equal(gossip.stats.rejected, 1)
+  t.ok(pull({ logs: listedLogsMax }).bytes > 10_000)
+})
+
+t.test('a small pull gets one part of a large value', async (t) => {
+  t.equal(source([1e6]).pull({ bytes: 0 }).bytes, 16_384)
+})
+
+t.test('a source continues a large value only for a pull that fits on, and only for a while', async (t) => {
+  const { cluster, pull } = source([1e6])
+  const offsetOf = (request: Parameters<typeof pull>[0]): number | undefined => pull(request).parts[0]?.offset
+  t.equal(offsetOf({}), 0)
+  t.equal(offsetOf({ held: 16_384 }), 16_384)
+  t.equal(offsetOf({ held: 5 }), 0, 'another number of bytes')
+  t.equal(offsetOf({ held: 16_384, from: 1 }), 0, 'another version')
+  t.equal(offsetOf({}), 0)
+  cluster.run(16_000)
+  t.equal(offsetOf({ held: 16_384 }), 0, 'too late')
+})

@@ -1,0 +1,201 @@
+import t, { type Test } from 'tap'
+import type { Telepathine } from '../../../lib/index.js'
+import { Simulation } from '../../../simulation/index.js'
+import { present, releaseIn } from '../../../simulation/release.js'
+import { long } from '../../fixtures/long.js'
+import { besideReleases, releasedPackage } from '../../fixtures/release.js'
+import { Logged } from '../../peer/fixtures/logged.js'
+import { Arrivals, formed, kinds, range, runUntil, throttle } from '../fixtures/narrow.js'
+
+const text = (bytes: number): string => 'x'.repeat(bytes)
+
+/** Peer 0 rewrites 16 values with 200 kB a second, until `load.isOn` is cleared. The reader's link carries half. */
+function overload(sim: Simulation, reader: number, write = kinds.keys.write as (typeof kinds.events)['write']) {
+  const load = { isOn: true, serial: 0 }
+  const writer = sim.peers[0]!
+  throttle(sim, [reader], 100_000)
+  writer.every(20, () => load.isOn && write(writer, `k${++load.serial % 16}`, [load.serial, text(4_000)]))
+  return load
+}
+
+for (const name of ['keys', 'entries of a map'] as const) {
+  t.test(`a reader that stays behind with ${name} gets offers, and broadcasts again later`, async (t) => {
+    const { write, watch } = kinds[name]
+    const sim = await formed(t, { peers: 3 })
+    const [writer, slow, fast] = sim.peers as [Telepathine, Telepathine, Telepathine]
+    let latest = 0
+    watch(slow, (value) => (latest = Math.max(latest, (value as number[])[0]!)))
+    const load = overload(sim, 1, write)
+    await sim.run(9_000)
+    const arrivals = new Arrivals(t)
+    await sim.run(2_000)
+    t.equal(arrivals.bytes({ self: slow.name, kind: 'news' }), 0)
+    t.ok(arrivals.bytes({ self: fast.name, kind: 'news' }) > 390_000)
+    t.ok(load.serial - latest < 100, `the reader lacks ${load.serial - latest} writes, those of at most 2 s`)
+    load.isOn = false
+    await runUntil(sim, () => latest === load.serial, 2_000)
+    await sim.run(21_000)
+    write(writer, 'last', [++load.serial])
+    await sim.run(5)
+    t.equal(latest, load.serial)
+  })
+}
+
+long('relays leave a laggard out too, and no other peer', async (t) => {
+  const sim = await formed(t, { peers: 24 })
+  const arrivals = new Arrivals(t)
+  const writer = sim.peers[0]!
+  writer.set('probe', text(4_000))
+  await sim.run(100)
+  const slow = sim.peers.findIndex(
+    ({ name }, i) => i > 0 && !arrivals.bytes({ self: name, peer: writer.name, kind: 'news' }),
+  )
+  overload(sim, slow)
+  await sim.run(12_000)
+  arrivals.clear()
+  await sim.run(1_000)
+  const without = range(24).filter((i) => arrivals.bytes({ self: sim.peers[i]!.name, kind: 'news' }) < 50_000)
+  t.strictSame(without, [0, slow])
+})
+
+t.test('a reader that pauses again and again hears events promptly between its pauses', async (t) => {
+  const sim = await formed(t, { peers: 3 })
+  const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+  const delays: number[] = []
+  reader.hear('tick', ([at]: [number]) => delays.push(sim.now() - at))
+  writer.every(10, () => writer.say('tick', [sim.now(), text(200)]))
+  for (const _ of range(3)) {
+    sim.pause(1, 2_000)
+    await sim.run(3_000)
+    delays.length = 0
+    await sim.run(2_000)
+    t.ok(delays.length >= 199 && Math.max(...delays) < 5, `${delays.length} events, up to ${Math.max(...delays)} ms`)
+  }
+})
+
+/** Peer 0 says events as fast as `drain` allows. Returns what the other peers have heard and missed. */
+function heedDrain(sim: Simulation, count: number) {
+  const [writer, ...readers] = sim.peers as [Telepathine, ...Telepathine[]]
+  const tallies = readers.map((reader) => {
+    const tally = { heard: 0, missed: 0 }
+    reader.hear('row', () => tally.heard++)
+    reader.on('events:missed', (_, missed) => (tally.missed += missed))
+    return tally
+  })
+  const progress = { said: 0 }
+  const write = (): void => {
+    while (progress.said < count && (progress.said++, writer.say('row', text(20_000))));
+  }
+  writer.on('drain', write)
+  write()
+  return { tallies, progress }
+}
+
+for (const readers of [1, 3]) {
+  long(`drain holds a writer back for ${readers} slow readers, so that they miss nothing`, async (t) => {
+    const sim = await formed(t, { peers: readers + 1 })
+    throttle(sim, range(readers + 1).slice(1), 500_000)
+    const { tallies } = heedDrain(sim, 1_200)
+    await runUntil(sim, () => tallies.every(({ heard, missed }) => heard + missed === 1_200), 90_000)
+    for (const tally of tallies) t.strictSame(tally, { heard: 1_200, missed: 0 })
+  })
+}
+
+long('when the only reader that keeps up is gone, a laggard holds the writer back', async (t) => {
+  const sim = await formed(t, { peers: 3 })
+  const load = overload(sim, 1)
+  await sim.run(12_000)
+  load.isOn = false
+  sim.crash(2)
+  await sim.run(200)
+  const { progress } = heedDrain(sim, 2_000)
+  await sim.run(5_000)
+  t.ok(progress.said < 600, `${progress.said} events`)
+})
+
+t.test('a stop hands its last write to a reader that lags', async (t) => {
+  const sim = await formed(t, { peers: 3 })
+  const [writer, slow] = sim.peers as [Telepathine, Telepathine]
+  const load = overload(sim, 1)
+  await sim.run(9_000)
+  load.isOn = false
+  let hasLast = false
+  slow.on('set', (_, key) => (hasLast ||= key === 'last'))
+  writer.set('last', 1)
+  await writer.stop()
+  t.ok(hasLast)
+})
+
+t.test('the writer and the reader report a lag that lasts, and its end', async (t) => {
+  const log = new Logged()
+  const sim = await formed(t, { peers: 3, options: { logger: log } })
+  const [writer, slow] = sim.peers.map(({ name }) => name)
+  const load = overload(sim, 1, kinds.events.write)
+  await sim.run(5_000)
+  t.strictSame(log.warnings, [])
+  await sim.run(10_000)
+  t.strictSame(log.warnings.map((line) => line.split(';')[0]).sort(), [
+    `telepathine ${writer}: ${slow} lags behind the updates of this peer`,
+    `telepathine ${slow}: this peer lags behind the updates of ${writer}`,
+  ])
+  load.isOn = false
+  await runUntil(sim, () => log.infos.length === 2)
+  t.equal(log.warnings.length, 2)
+})
+
+for (const { version, commit } of besideReleases) {
+  long(`a rolling upgrade from ${version} under an overload loses nothing in silence`, async (t: Test) => {
+    const released = await releaseIn(await releasedPackage(commit))
+    const upgraded = new Set<number>()
+    const sim = await formed(t, { peers: 4, releaseOf: (index) => (upgraded.has(index) ? present : released) })
+    throttle(sim, range(4), 100_000)
+    /** By the peers that run now, and by sender: the first and the last number heard, and those accounted for. */
+    const tallies = new Map<Telepathine, Map<string, { first: number; last: number; count: number }>>()
+    const said = new Map<string, number>()
+    let isOverloaded = true
+    const run = (peer: Telepathine, index: number, sender: string): void => {
+      const heard = new Map<string, { first: number; last: number; count: number }>()
+      const senders = new Map<string, string>()
+      tallies.set(peer, heard)
+      peer.hear('e', function (this: { peer: string }, [from, name, serial]: [string, string, number]) {
+        const tally = heard.get(from) ?? { first: serial, last: 0, count: 0 }
+        heard.set(from, { first: tally.first, last: serial, count: tally.count + 1 })
+        senders.set(name, from)
+      })
+      peer.on('events:missed', (name, count) => {
+        const tally = heard.get(senders.get(name) ?? '')
+        if (tally !== undefined) tally.count += count
+      })
+      peer.every(50, () => {
+        if (!isOverloaded) return
+        const serial = (said.get(sender) ?? 0) + 1
+        said.set(sender, serial)
+        peer.say('e', [sender, peer.name, serial, text(1_000)])
+        peer.set(`k${serial % 16}`, [serial, text(1_000)])
+        peer.map('m').set(`${index} ${serial % 16}`, [serial, text(1_000)])
+      })
+    }
+    for (const [index, peer] of sim.peers.entries()) run(peer, index, `old ${index}`)
+    for (const index of range(4)) {
+      await sim.run(5_000)
+      const old = sim.peers[index]!
+      tallies.delete(old)
+      await old.stop()
+      upgraded.add(index)
+      run(sim.restart(index), index, `new ${index}`)
+    }
+    await sim.run(5_000)
+    isOverloaded = false
+    await sim.run(60_000)
+    t.strictSame(sim.differences(), [])
+    const entries = sim.peers.map((peer) => [...peer.map('m').entries()].sort())
+    t.equal(entries[0]?.length, 64)
+    for (const each of entries) t.strictSame(each, entries[0])
+    for (const [index, peer] of sim.peers.entries()) {
+      for (const sender of range(4).flatMap((other) => (other === index ? [] : `new ${other}`))) {
+        const { first = 0, count } = tallies.get(peer)?.get(sender) ?? {}
+        t.equal(count, said.get(sender)! - first + 1, `${index} has heard or missed each event of ${sender}`)
+      }
+    }
+  })
+}

@@ -1,0 +1,35 @@
+import t from 'tap'
+import { Reader } from '../../../lib/gossip/wire/bytes.js'
+import { PartJoiner } from '../../../lib/gossip/wire/pull.js'
+
+function add(joiner: PartJoiner, offset: number, content: string, hasMore: boolean): string | undefined {
+  const batch = joiner.add({ token: 1, offset, hasMore }, new Reader(Buffer.from(content)))
+  return batch && Buffer.from(batch.source.subarray(batch.at, batch.end)).toString()
+}
+
+t.test('parts are joined to a batch, also across the empty part that begins a window', async (t) => {
+  const joiner = new PartJoiner(100)
+  t.equal(add(joiner, 0, 'whole', false), 'whole')
+  t.equal(add(joiner, 0, 'ab', true), undefined)
+  t.equal(add(joiner, 2, '', true), undefined)
+  t.equal(joiner.heldBytes, 2)
+  t.equal(add(joiner, 2, 'cd', false), 'abcd')
+  t.equal(joiner.heldBytes, 0)
+})
+
+t.test('a new batch replaces an unfinished one, and a part that does not fit on ends it', async (t) => {
+  const joiner = new PartJoiner(100)
+  add(joiner, 0, 'old', true)
+  add(joiner, 0, 'n', true)
+  t.equal(add(joiner, 1, 'ew', false), 'new')
+  add(joiner, 0, 'ab', true)
+  t.equal(add(joiner, 3, 'd', false), undefined)
+  t.equal(add(joiner, 2, 'c', false), undefined)
+})
+
+t.test('a batch above the limit is rejected, and its memory is freed', async (t) => {
+  const joiner = new PartJoiner(4)
+  add(joiner, 0, 'abcd', true)
+  t.throws(() => add(joiner, 4, 'e', true), /over the limit/)
+  t.equal(joiner.heldBytes, 0)
+})
