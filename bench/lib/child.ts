@@ -19,6 +19,8 @@ export interface Child<C extends Commands> {
 /** Options of a child process. */
 export interface ChildOptions {
   execArgv?: string[]
+  /** Whether it gets an empty network namespace, which needs root. */
+  ownNetwork?: boolean
 }
 
 const running = new Set<ChildProcess>()
@@ -33,8 +35,9 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal
 /** Starts bench/children/`script` and resolves when it is ready for commands. */
 export async function spawnChild<C extends Commands>(script: string, options: ChildOptions = {}): Promise<Child<C>> {
   await build()
+  const execArgv = ['--no-deprecation', ...childFlags, ...(options.execArgv ?? [])]
   const child = fork(join(childrenFolder, `${script}.js`), [], {
-    execArgv: ['--no-deprecation', ...childFlags, ...(options.execArgv ?? [])],
+    ...(options.ownNetwork ? { execPath: 'unshare', execArgv: ['-n', process.execPath, ...execArgv] } : { execArgv }),
     ...ownGroup(),
   })
   running.add(child)

@@ -86,6 +86,11 @@ export const rivals = {
     how: 'a request that only reads does not renew its session',
   },
   ws: { title: 'ws', packages: ['ws'], how: 'no rival, but a small package that many servers load' },
+  tcp: {
+    title: 'bare TCP',
+    packages: [],
+    how: 'one connection of `node:net`; no rival, but the most that the link allows',
+  },
   serf: {
     title: 'serf',
     packages: [],

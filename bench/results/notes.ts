@@ -51,6 +51,15 @@ export const newcomer: Note = {
   buys: 'The difference buys a copy that stays current; the result of `HGETALL` is a snapshot.',
 }
 
+export const narrow: Note = {
+  differs:
+    'This row has no loopback: `tc` limits a link between two network namespaces, with a queue of 50 ms and no ' +
+    'further delay. Both sides use CUBIC. Five peers in one process write 5,000 values of 1,000 bytes while the ' +
+    'link is cut. Our time begins when the link returns, so it includes finding the writers again. The stream has ' +
+    'the same keys and values, and begins at once. The row needs root.',
+  buys: 'The difference buys a peer that notices the return by itself, and finds out which keys it lacks.',
+}
+
 export const memory: Note = {
   differs:
     'Every peer needs this memory. Redis needs it once, in its server. Ours is the growth of the process that ' +

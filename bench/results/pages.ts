@@ -38,10 +38,11 @@ ${listOf(all, 'differs')}
 
 ## Method
 
-All sides are real processes that talk over loopback, and values have 100 bytes. Servers share the cores with their
-clients; on a machine of their own they would add a trip over the network instead. The sides take turns, so that other
-load affects them alike. A cell is the median of its samples, with their extremes. *Level* means that the medians differ
-by at most ${levelTimesMax} times, and that one lies within the extremes of the other.
+All sides are real processes. Unless a note says otherwise, they talk over loopback, and values have 100 bytes.
+Servers share the cores with their clients; on a machine of their own they would add a trip over the network instead.
+The sides take turns, so that other load affects them alike. A cell is the median of its samples, with their extremes.
+*Level* means that the medians differ by at most ${levelTimesMax} times, and that one lies within the extremes of the
+other.
 
 Our side runs bundled, as in the package. No side encrypts. All use the same Node.js, although Graphile Worker and Keyv
 ask for version 22 or later. Several rows vary one workload, so the count of wins and losses is no score.

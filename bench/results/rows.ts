@@ -1,4 +1,5 @@
 import { firewallObstacle } from '../lib/firewall.js'
+import { narrowLinkObstacle } from '../lib/narrow-link.js'
 import type { RivalName } from '../lib/rivals.js'
 import * as notes from './notes.js'
 
@@ -18,7 +19,7 @@ export interface Row extends notes.Note {
   readonly isInReadme?: true
 }
 
-/** The rows of `npm run bench`. Each has a rival that people use for the same job. Gossip comes first. */
+/** The rows of `npm run bench`. Each has a rival for the same job, or a bare stream. Gossip comes first. */
 export const rows: readonly Row[] = [
   {
     id: 'spread',
@@ -113,6 +114,15 @@ export const rows: readonly Row[] = [
     script: 'join',
     part: 'silent',
     ...notes.newcomer,
+  },
+  {
+    id: 'narrow',
+    words: 'a returning peer gets 5 MB over a link of 10 Mbit/s',
+    rival: 'tcp',
+    script: 'narrow',
+    part: 'return',
+    obstacle: narrowLinkObstacle,
+    ...notes.narrow,
   },
   {
     id: 'memory',

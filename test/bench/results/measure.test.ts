@@ -36,11 +36,16 @@ t.test('a row has a figure only if both sides were measured', async (t) => {
   t.strictSame(outcomeOf(row, 'it crashed'), { failure: 'it crashed' })
 })
 
-t.test('without root, the row of the deaf peer is left out with a note', { skip: !process.getuid }, async (t) => {
-  const getuid = sinon.stub(process, 'getuid').returns(1_000)
-  const measuring = measureGroup([rows.find(({ id }) => id === 'deaf')], 'abc', [])
-  getuid.restore()
-  const results = await measuring
-  t.ok(results.deaf.isLeftOut)
-  t.match(writePage(results), '| serf | not measured: its firewall needs root |')
-})
+for (const [id, note] of [
+  ['deaf', '| serf | not measured: its firewall needs root |'],
+  ['narrow', '| bare TCP | not measured: its link needs root |'],
+] as const) {
+  t.test(`without root, the row ${id} is left out with a note`, { skip: !process.getuid }, async (t) => {
+    const getuid = sinon.stub(process, 'getuid').returns(1_000)
+    const measuring = measureGroup([rows.find((each) => each.id === id)], 'abc', [])
+    getuid.restore()
+    const results = await measuring
+    t.ok(results[id].isLeftOut)
+    t.match(writePage(results), note)
+  })
+}
