@@ -84,19 +84,19 @@ export class Link {
     return other !== undefined && other.#pacer?.isSending === true
   }
 
-  /** Bytes that wait in the process, beyond the kernel buffers. */
+  /** Bytes that wait in the process, beyond the kernel buffers. On a narrow link, the kernel takes far fewer. */
   get backlogBytes(): number {
-    return Math.max(0, this.#bytes - (this.#state === 'up' ? kernelBufferBytes() : 0))
+    return Math.max(this.#pacer?.backlogBytes ?? 0, this.#bytes - (this.#state === 'up' ? kernelBufferBytes() : 0))
   }
 
   /** Sends a frame. False: too many bytes are waiting, and the frame was dropped. */
   send(frame: Uint8Array): boolean {
     if (this.#bytes > 0 && this.#bytes + frame.length > linkBytesMax) return false
     this.#bytes += frame.length
-    this.#wasHigh ||= this.backlogBytes >= highWaterBytes()
     this.#pacer ??= this.#neededPacer()
     if (this.#pacer === undefined) this.#forward(frame)
     else this.#pacer.add(frame)
+    this.#wasHigh ||= this.backlogBytes >= highWaterBytes()
     return true
   }
 
@@ -142,6 +142,7 @@ export class Link {
     return new Pacer(this.#network, from, to, {
       isBlocked: () => this.#waiting.length > 0,
       forward: (frame) => this.#forward(frame),
+      shrunk: () => this.#reportDrain(),
     })
   }
 
@@ -273,6 +274,10 @@ export class Link {
 
   #delivered(bytes: number): void {
     this.#bytes -= bytes
+    this.#reportDrain()
+  }
+
+  #reportDrain(): void {
     if (!this.#wasHigh || this.backlogBytes >= lowWaterBytes() || this.#state === 'down') return
     this.#wasHigh = false
     this.#network.time.after(

@@ -19,6 +19,8 @@ interface PacedLink {
   isBlocked(): boolean
   /** Takes a frame whose last segment has passed. */
   forward(frame: Uint8Array): void
+  /** Called when the backlog has fallen. */
+  shrunk(): void
 }
 
 /**
@@ -46,6 +48,11 @@ export class Pacer {
   /** Whether a segment is queued. */
   get isSending(): boolean {
     return this.#segment !== undefined
+  }
+
+  /** Bytes that wait in the process for the bandwidth. */
+  get backlogBytes(): number {
+    return this.#queue.backlogBytes
   }
 
   add(frame: Uint8Array): void {
@@ -95,6 +102,7 @@ export class Pacer {
         this.#sentBytes = 0
         this.#queue.shift()
         if (chunk.frame !== undefined) this.#link.forward(chunk.frame)
+        this.#link.shrunk()
       }
     }
   }

@@ -30,6 +30,12 @@ export class SendQueue {
   #cutAt = 0
   readonly #written: Chunk[] = []
   #writtenBytes = 0
+  #bytes = 0
+
+  /** Bytes beyond the kernel's send buffer. */
+  get backlogBytes(): number {
+    return Math.max(0, this.#bytes - sendBufferBytes)
+  }
 
   /** The chunk that leaves next. Undefined: the queue is empty. */
   get first(): Chunk | undefined {
@@ -39,18 +45,21 @@ export class SendQueue {
   add(frame: Uint8Array): void {
     if (frame.length <= chunkBytesMax) this.#small.push(frame)
     else this.#large.push(frame)
+    this.#bytes += frame.length
     this.#fill()
   }
 
   /** Removes the first chunk. */
   shift(): void {
-    this.#writtenBytes -= this.#written.shift()?.bytes ?? 0
+    const bytes = this.#written.shift()?.bytes ?? 0
+    this.#writtenBytes -= bytes
+    this.#bytes -= bytes
     this.#fill()
   }
 
   /** Drops all frames, and returns their number. */
   clear(): number {
-    this.#cutAt = this.#writtenBytes = 0
+    this.#cutAt = this.#writtenBytes = this.#bytes = 0
     const written = this.#written.splice(0).filter(({ frame }) => frame !== undefined)
     return written.length + this.#small.splice(0).length + this.#large.splice(0).length
   }

@@ -81,6 +81,15 @@ t.test('a small frame overtakes a large one, except for the two chunks that are 
   t.strictSame(times(b), [950, 10_010])
 })
 
+t.test('on a narrow link the kernel takes one chunk, and the sender learns when the rest has drained', async (t) => {
+  const { world, network, a, b } = connected()
+  network.throttle(0, { sendBytesPerSecond: rate })
+  sendSegments(a, b, 200)
+  t.equal(a.transport.backlog(b.machine.name), (200 - 47) * 1_400)
+  world.run(5_000)
+  t.strictSame([sizes(a), times(a), times(b)], [['drained'], [1_410], [2_000]])
+})
+
 t.test('heal releases the frames that wait, in their order', async (t) => {
   const { world, network, a, b } = connected()
   network.throttle(0, { sendBytesPerSecond: rate })
