@@ -27,7 +27,10 @@ const shell = (commands: string): void => void execFileSync('sh', ['-ec', comman
 /** Says why this process cannot have the link, or returns undefined. */
 export function narrowLinkObstacle(): string | undefined {
   if (process.getuid?.() !== 0) return 'its link needs root'
-  const trial = `${addBridge}; ip link add port0 type veth peer name eth0; ${limit('port0', 1e6)}; nsenter -t $$ -n true`
+  const trial = `${addBridge}
+    ip link add port0 type veth peer name eth0
+    ${limit('port0', 1e6)}
+    nsenter -t $$ -n true`
   if (spawnSync('unshare', ['-n', 'sh', '-ec', trial]).status === 0) return undefined
   return 'its link needs network namespaces, veth, bridge and tbf, with ip and tc: apt-get install iproute2'
 }
