@@ -56,6 +56,32 @@ t.test('a small repair needs no pull', async (t) => {
   t.equal(arrivals.bytes({ kind: 'pull' }), 0)
 })
 
+t.test("a newcomer's early writes are pulled too, although it did not know its seed at first", async (t) => {
+  const { sim, newcomer, arrivals } = await joining(t, 1, 10, 1_000)
+  throttle(sim, [1], 500_000)
+  for (const i of range(100)) newcomer.set(`k${i}`, text(10_000))
+  await runUntil(sim, () => sim.peers[0]!.getRemote(newcomer.name, 'k99') !== undefined)
+  const sent = (kind: string): number => arrivals.bytes({ peer: newcomer.name, kind })
+  // Until it knows the seed, it fills the connection once.
+  t.ok(sent('delta') < 256 << 10 && sent('part') > 700_000, `${sent('delta')} bytes unasked, ${sent('part')} pulled`)
+})
+
+t.test('a newcomer that never catches up reports the events that it misses', async (t) => {
+  const sim = await formed(t, { peers: 2 })
+  const writer = sim.peers[0]!
+  let said = 0
+  writer.every(20, () => writer.say('e', [++said, text(4_000)], 3_000))
+  await sim.run(3_000)
+  const newcomer = sim.add()
+  throttle(sim, [2], 100_000)
+  const tally = { first: said + 5, last: 0, heard: 0, missed: 0 }
+  newcomer.hear('e', ([serial]: [number]) => (tally.last = serial) >= tally.first && tally.heard++)
+  newcomer.on('events:missed', (_, count) => (tally.missed += count))
+  await sim.run(10_000)
+  const due = tally.last - tally.first + 1
+  t.ok(tally.missed > 100 && Math.abs(tally.heard + tally.missed - due) <= 5, JSON.stringify(tally))
+})
+
 const silences = {
   crashes: (sim: Simulation, source: number) => sim.crash(source),
   'loses its power': (sim: Simulation, source: number) => sim.crash(source, { silent: true }),

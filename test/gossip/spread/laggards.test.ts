@@ -1,9 +1,7 @@
-import t, { type Test } from 'tap'
+import t from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
-import { Simulation } from '../../../simulation/index.js'
-import { present, releaseIn } from '../../../simulation/release.js'
+import type { Simulation } from '../../../simulation/index.js'
 import { long } from '../../fixtures/long.js'
-import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { Logged } from '../../peer/fixtures/logged.js'
 import { Arrivals, formed, kinds, range, runUntil, throttle } from '../fixtures/narrow.js'
 
@@ -142,60 +140,3 @@ t.test('the writer and the reader report a lag that lasts, and its end', async (
   await runUntil(sim, () => log.infos.length === 2)
   t.equal(log.warnings.length, 2)
 })
-
-for (const { version, commit } of besideReleases) {
-  long(`a rolling upgrade from ${version} under an overload loses nothing in silence`, async (t: Test) => {
-    const released = await releaseIn(await releasedPackage(commit))
-    const upgraded = new Set<number>()
-    const sim = await formed(t, { peers: 4, releaseOf: (index) => (upgraded.has(index) ? present : released) })
-    throttle(sim, range(4), 100_000)
-    /** By the peers that run now, and by sender: the first and the last number heard, and those accounted for. */
-    const tallies = new Map<Telepathine, Map<string, { first: number; last: number; count: number }>>()
-    const said = new Map<string, number>()
-    let isOverloaded = true
-    const run = (peer: Telepathine, index: number, sender: string): void => {
-      const heard = new Map<string, { first: number; last: number; count: number }>()
-      const senders = new Map<string, string>()
-      tallies.set(peer, heard)
-      peer.hear('e', function (this: { peer: string }, [from, name, serial]: [string, string, number]) {
-        const tally = heard.get(from) ?? { first: serial, last: 0, count: 0 }
-        heard.set(from, { first: tally.first, last: serial, count: tally.count + 1 })
-        senders.set(name, from)
-      })
-      peer.on('events:missed', (name, count) => {
-        const tally = heard.get(senders.get(name) ?? '')
-        if (tally !== undefined) tally.count += count
-      })
-      peer.every(50, () => {
-        if (!isOverloaded) return
-        const serial = (said.get(sender) ?? 0) + 1
-        said.set(sender, serial)
-        peer.say('e', [sender, peer.name, serial, text(1_000)])
-        peer.set(`k${serial % 16}`, [serial, text(1_000)])
-        peer.map('m').set(`${index} ${serial % 16}`, [serial, text(1_000)])
-      })
-    }
-    for (const [index, peer] of sim.peers.entries()) run(peer, index, `old ${index}`)
-    for (const index of range(4)) {
-      await sim.run(5_000)
-      const old = sim.peers[index]!
-      tallies.delete(old)
-      await old.stop()
-      upgraded.add(index)
-      run(sim.restart(index), index, `new ${index}`)
-    }
-    await sim.run(5_000)
-    isOverloaded = false
-    await sim.run(60_000)
-    t.strictSame(sim.differences(), [])
-    const entries = sim.peers.map((peer) => [...peer.map('m').entries()].sort())
-    t.equal(entries[0]?.length, 64)
-    for (const each of entries) t.strictSame(each, entries[0])
-    for (const [index, peer] of sim.peers.entries()) {
-      for (const sender of range(4).flatMap((other) => (other === index ? [] : `new ${other}`))) {
-        const { first = 0, count } = tallies.get(peer)?.get(sender) ?? {}
-        t.equal(count, said.get(sender)! - first + 1, `${index} has heard or missed each event of ${sender}`)
-      }
-    }
-  })
-}

@@ -1,0 +1,101 @@
+import t from 'tap'
+import type { Telepathine } from '../../../lib/index.js'
+import { present, releaseIn } from '../../../simulation/release.js'
+import { fileMs } from '../../fixtures/limits.js'
+import { releasedPackage, releases } from '../../fixtures/release.js'
+import { formed, range, throttle } from '../fixtures/narrow.js'
+
+t.setTimeout(fileMs)
+
+const text = 'x'.repeat(1_000)
+const size = 4
+
+/** Counts the events of one incarnation that a peer has heard, or was told that it missed. */
+class Account {
+  #from = Infinity
+  #last = 0
+  #missed = 0
+  /** Events after `from` that were neither heard nor reported. */
+  silent = 0
+
+  /** The peer must account for all events after this one. */
+  begin(from: number): void {
+    this.#from = from
+  }
+
+  missed(count: number): void {
+    this.#missed += count
+  }
+
+  heard(serial: number): void {
+    this.silent += Math.max(0, serial - 1 - Math.max(this.#last, this.#from) - this.#missed)
+    this.#last = serial
+    this.#missed = 0
+  }
+
+  get last(): number {
+    return this.#last
+  }
+}
+
+t.test('a rolling upgrade from the last release without pulls loses nothing in silence under overload', async (t) => {
+  const { commit } = releases.find(({ version }) => version === '1.6.0')!
+  const released = await releaseIn(await releasedPackage(commit))
+  const upgraded = new Set<number>()
+  const sim = await formed(t, { peers: size, releaseOf: (index) => (upgraded.has(index) ? present : released) })
+  throttle(sim, range(size), 100_000)
+  const said = range(size).map(() => 0)
+  /** By receiver and sender, for the incarnations that run now. */
+  const accounts = range(size).map(() => range(size).map(() => new Account()))
+  const all: Account[] = accounts.flat()
+  for (const account of all) account.begin(0)
+  let isOverloaded = true
+  const run = (peer: Telepathine, index: number): void => {
+    const incarnation = Number(upgraded.has(index))
+    const indexOf = (name: string): number => sim.peers.findIndex((each) => each.name === name)
+    peer.hear('e', ([sender, of, serial]: [number, number, number]) => {
+      if (of === Number(upgraded.has(sender))) accounts[index]![sender]!.heard(serial)
+    })
+    peer.on('events:missed', (name, count) => accounts[index]![indexOf(name)]!.missed(count))
+    peer.every(50, () => {
+      if (!isOverloaded) return
+      const serial = ++said[index]!
+      peer.say('e', [index, incarnation, serial, text], 8_000)
+      peer.set(`k${serial % 16}`, [serial, text])
+      peer.map('m').set(`${index} ${serial % 16}`, [serial, text])
+    })
+  }
+  sim.peers.forEach(run)
+  for (const index of range(size)) {
+    await sim.run(6_000)
+    await sim.peers[index]!.stop()
+    upgraded.add(index)
+    said[index] = 0
+    for (const other of range(size))
+      all.push((accounts[index]![other] = new Account()), (accounts[other]![index] = new Account()))
+    run(sim.restart(index), index)
+    await sim.run(3_000)
+    // The first events between two peers can have a gap. Towards an earlier release, that lasts as long as it lags.
+    for (const other of upgraded) {
+      accounts[index]![other]!.begin(said[other]!)
+      accounts[other]![index]!.begin(said[index]!)
+    }
+  }
+  await sim.run(15_000)
+  isOverloaded = false
+  await sim.run(20_000)
+  for (const [index, peer] of sim.peers.entries()) peer.say('e', [index, 1, ++said[index]!])
+  await sim.run(5_000)
+  t.strictSame(sim.differences(), [])
+  const entries = sim.peers.map((peer) =>
+    Object.fromEntries([...peer.map('m')].map(([key, value]) => [key, (value as number[])[0]])),
+  )
+  t.equal(Object.keys(entries[0]!).length, 16 * size)
+  for (const each of entries) t.strictSame(each, entries[0])
+  t.strictSame(
+    all.map(({ silent }) => silent),
+    all.map(() => 0),
+  )
+  for (const [index, row] of accounts.entries())
+    t.strictSame(row.map(({ last }) => last).toSpliced(index, 1), said.toSpliced(index, 1))
+})
