@@ -1,4 +1,7 @@
+import sinon from 'sinon'
 import t from 'tap'
+import { PullAnswer } from '../../lib/gossip/bulk/pull-answer.js'
+import { PartJoiner } from '../../lib/gossip/wire/pull.js'
 import { BlockCoverage } from './coverage.js'
 import { corpusOf, Crash, Fuzzer } from './fuzzer.js'
 import { targets } from './targets.js'
@@ -11,6 +14,13 @@ for (const [name, target] of Object.entries(targets)) {
     t.ok(fuzzer.inputs > 1_000)
   })
 }
+
+t.test('the seeds of pulls reach the joining of parts and the answer to a pull', async (t) => {
+  const spies = [sinon.spy(PartJoiner.prototype, 'add'), sinon.spy(PullAnswer.prototype, 'send')]
+  t.teardown(() => sinon.restore())
+  new Fuzzer(targets['pulls']!, [], 1).run()
+  for (const spy of spies) t.ok(spy.callCount > 5, `${spy.callCount} calls`)
+})
 
 /** Harmless to all but one kind of input, which is found step by step or not at all. */
 function planted(bytes: Uint8Array): void {

@@ -17,6 +17,7 @@ import { readHead, toParts, writeHead } from '../../lib/socketio/frame.js'
 import { Inbox } from '../../lib/socketio/inbox.js'
 import { decodeMessage, encodeMessage } from '../../lib/socketio/message.js'
 import { Cluster } from '../gossip/fixtures/cluster.js'
+import { inOpenPull, withoutToken, type Framing } from './open-pull.js'
 
 /** Something that takes bytes from strangers. */
 export interface Target {
@@ -26,9 +27,12 @@ export interface Target {
   readonly make: () => (bytes: Uint8Array) => void
 }
 
+const messages = recorded()
+
 /** All that reads what comes from the network. */
 export const targets: Readonly<Record<string, Target>> = {
-  gossip: { seeds: recorded(), make: gossip },
+  gossip: { seeds: messages, make: () => gossip() },
+  pulls: { seeds: messages.flatMap(withoutToken), make: () => gossip(inOpenPull()) },
   values: { seeds: values(), make: () => readValue },
   frames: { seeds: streams(), make: () => readFrames },
   hello: { seeds: [helloFrame()], make: () => readHello },
@@ -52,7 +56,7 @@ function recorded(): Uint8Array[] {
     cluster.run(60)
   }
   // The newcomer pulls these, and a batch takes two parts.
-  for (const key of ['long', 'l'.repeat(900)]) one.set(key, 'z'.repeat(key.length < 5 ? 9_000 : 17_000))
+  for (const bytes of [9_000, 17_000]) other.set(`long${bytes}`, 'z'.repeat(bytes))
   cluster.add().start(1, [one])
   cluster.run(100)
   const late = cluster.add({ maxValueBytes: 100 })
@@ -71,7 +75,7 @@ function share(machine: Gossip, key: string, stamp: number, now: number): void {
 }
 
 /** A member of a cluster of two. What it is fed comes as a frame, and as a datagram with a checksum that fits. */
-function gossip(): (bytes: Uint8Array) => void {
+function gossip(frame: Framing = { wrap: (bytes) => [bytes], sent: () => {} }): (bytes: Uint8Array) => void {
   const limits = { maxEventBytes: 10_000, tombstoneGraceMs: 1_000, maxStateBytes: 100_000, maxPeers: 50 }
   const cluster = Cluster.formed(2, limits, 7)
   const victim = cluster.peers[0]!
@@ -82,7 +86,8 @@ function gossip(): (bytes: Uint8Array) => void {
   return (bytes) => {
     const { gossip: machine, name } = victim
     const isDatagram = turn++ % 2 === 0
-    machine.receive(isDatagram ? withSum(bytes) : bytes, isDatagram ? 'datagram' : 'stream', '6.6.6.6:666', now)
+    for (const each of frame.wrap(bytes))
+      machine.receive(isDatagram ? withSum(each) : each, isDatagram ? 'datagram' : 'stream', '6.6.6.6:666', now)
     if (turn % 8 === 0) machine.tick((now += 20))
     let sent = 0
     const { sends, notices } = machine.takeEffects()
@@ -90,6 +95,7 @@ function gossip(): (bytes: Uint8Array) => void {
       const length = parts.reduce((sum, part) => sum + part.length, 0)
       assert.ok(via === 'stream' || length <= defaultConfig.maxDatagramBytes, `a datagram of ${length} bytes`)
       sent += length
+      frame.sent(Buffer.concat(parts))
     }
     assert.ok(sent <= 1 << 20, `${sent} bytes in answer to ${bytes.length}`)
     assert.ok(machine.peers('all').length <= limits.maxPeers + 1)
