@@ -52,7 +52,7 @@ export class Link {
   readonly #network: Network
   #state: 'dialling' | 'up' | 'down' = 'dialling'
   #other: Link | undefined
-  /** Exists once a frame has met a limit of bandwidth. All later frames pass through it, so it alone sets their order. */
+  /** Exists once a frame has met a limit of bandwidth. All later frames pass through it, which orders them. */
   #pacer: Pacer | undefined
   /** Frames that are not sent yet. */
   #waiting: Uint8Array[] = []
