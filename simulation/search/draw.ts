@@ -6,6 +6,7 @@ import { happens, pick, seededRandom, shuffle, type Random } from '../../lib/com
 import type { Threshold } from '../../lib/common/pure/thresholds.js'
 import { drawCallLimits } from './calls/draw.js'
 import { LastingFaults } from './lasting-faults.js'
+import { NarrowLinks } from './narrow-links.js'
 import { defaultLimits, features, type Limits, type Plan, type World } from './plan.js'
 import { Script, type Size } from './script.js'
 import { smallValues } from './thresholds.js'
@@ -14,6 +15,8 @@ import { smallValues } from './thresholds.js'
 const rareEvery = 250
 /** The share of the usual seeds that end with faults that last. */
 const lastingShare = 0.4
+/** The share of the usual seeds that end on narrow links, if they have data and a cluster of a fitting size. */
+const narrowShare = 0.3
 
 export function sizeOf(seed: number): Size {
   return seed % rareEvery === 0 ? 'huge' : seed % rareEvery === rareEvery / 2 ? 'long' : 'usual'
@@ -29,8 +32,18 @@ export function draw(seed: number, size = sizeOf(seed), releases = 0): Plan {
   const lasting = seededRandom(seed).fork('lasting')
   if (size === 'usual' && happens(lasting, lastingShare))
     steps.push(...new LastingFaults({ world, steps }, lasting).write())
+  const narrow = seededRandom(seed).fork('narrow links')
+  const last = size === 'usual' && happens(narrow, narrowShare) ? new NarrowLinks({ world, steps }, narrow).write() : []
+  steps.push(...last)
   const maxPeers = Math.max(2 * peers + 4, mostRunning(steps))
-  return { world: { ...world, profiles: world.profiles.map(limitPeers(maxPeers, random)) }, steps }
+  const profiles = world.profiles.map(limitPeers(maxPeers, random))
+  return { world: { ...(last.length > 0 ? withRealMarks(world) : world), profiles }, steps }
+}
+
+/** With few marks, a writer cannot see how far its readers lag. It then queues too much for any time limit. */
+function withRealMarks(world: World): World {
+  const { updateMarksMax: _, ...thresholds } = world.thresholds
+  return { ...world, thresholds }
 }
 
 function drawWorld(seed: number, size: Size, random: Random): World {

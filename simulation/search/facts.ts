@@ -1,3 +1,4 @@
+import type { Bandwidth } from '../world/bandwidth.js'
 import type { CallHappening } from './calls/facts.js'
 import type { Feature, Limits, NetworkStep, Space } from './plan.js'
 
@@ -47,6 +48,9 @@ type Operating =
   /** So many dials of one address have failed within `ms`. That is its highest count within `dialWindowMs` so far. */
   | { readonly is: 'dialled'; readonly address: string; readonly count: number; readonly ms: number }
   | { readonly is: 'narrowed'; readonly mtu: number }
+  | { readonly is: 'throttled'; readonly names: readonly string[]; readonly bandwidth: Bandwidth }
+  /** All processes have answered one poll of the step `catchUp`. */
+  | { readonly is: 'compared' }
   | { readonly is: 'skewed' }
   /** The cluster has been free of faults and quiet, and all processes have reported a view. */
   | { readonly is: 'settled' }
@@ -63,7 +67,7 @@ type Membership =
       readonly isComplete: boolean
       readonly isFounder: boolean | undefined
     }
-  | { readonly is: 'stopping' | 'stopped' | 'viewed' | 'inspected'; readonly view: View }
+  | { readonly is: 'stopping' | 'stopped' | 'viewed' | 'inspected' | 'polled'; readonly view: View }
   /** A sum of the view, which shows whether that still changes. */
   | { readonly is: 'summed'; readonly sum: number }
   | { readonly is: 'peer:new' | 'peer:start' | 'peer:forgotten'; readonly peer: string }

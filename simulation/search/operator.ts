@@ -14,6 +14,8 @@ const quietMs = { brief: [2_000, 1_000], long: [agreementMs, 5_000] } as const
 const roundsMax = 100
 /** Time for `joined()`, `stop()` or an answer of a process. */
 const patienceMs = 120_000
+/** Interval of the polls in the step `catchUp`. */
+const pollMs = 1_000
 /** Of a large cluster, so many peers call so many others. */
 const probesMax = 5
 
@@ -34,6 +36,7 @@ export class Operator {
   readonly #world: World
   readonly #record: (fact: Fact) => void
   readonly #abilitiesOf: (release: number | undefined) => Abilities
+  readonly #isCatchingUp: () => boolean
   readonly #slowness: number
   /** By machine. */
   readonly #processes = new Map<number, Process>()
@@ -50,11 +53,13 @@ export class Operator {
     world: World,
     abilitiesOf: (release: number | undefined) => Abilities,
     record: (fact: Fact) => void,
+    isCatchingUp: () => boolean,
   ) {
     this.#stage = stage
     this.#world = world
     this.#abilitiesOf = abilitiesOf
     this.#record = record
+    this.#isCatchingUp = isCatchingUp
     this.#slowness = paces[world.pace].slowness
   }
 
@@ -68,7 +73,8 @@ export class Operator {
     if (fact.is === 'stalled') process.stalledUntil = Math.max(process.stalledUntil, fact.at + fact.ms)
     if (fact.is === 'stalled' && fact.ms > hiccupMs) this.#wasEventful = true
     if (fact.is === 'summed') this.#sum += fact.sum
-    if (fact.is === 'summed' || fact.is === 'viewed' || fact.is === 'stopping') process.isAsked = false
+    if (fact.is === 'summed' || fact.is === 'viewed' || fact.is === 'polled' || fact.is === 'stopping')
+      process.isAsked = false
   }
 
   /** Steps that take no time return no promise, so that a program can carry out several in one turn. */
@@ -93,6 +99,8 @@ export class Operator {
       case 'inspect':
         for (const { machine } of this.#running()) this.#send(machine, step)
         return undefined
+      case 'catchUp':
+        return this.#catchUp()
       case 'visit':
         return this.#visit(step)
       case 'stall':
@@ -112,7 +120,9 @@ export class Operator {
     else if (step.op === 'skew') this.#report(0, { is: 'skewed' })
     else if (step.op === 'narrow') this.#report(0, { is: 'narrowed', mtu: step.mtu })
     else {
-      this.#report(0, { is: 'disturbed', how: step.op, names: machinesOf(step).map((each) => stage.addressOf(each)) })
+      const names = machinesOf(step).map((each) => stage.addressOf(each))
+      if (step.op === 'throttle') this.#report(0, { is: 'throttled', names, bandwidth: step.bandwidth })
+      else this.#report(0, { is: 'disturbed', how: step.op, names })
       this.#wasEventful = true
     }
     stage.disturb(step)
@@ -230,8 +240,18 @@ export class Operator {
     await this.#probe()
   }
 
+  async #catchUp(): Promise<void> {
+    await this.#ask('disarm')
+    for (;;) {
+      await this.#ask('poll')
+      this.#report(0, { is: 'compared' })
+      if (!this.#isCatchingUp()) return
+      await this.#stage.wait(pollMs)
+    }
+  }
+
   /** Gives an order to all processes, and waits until they have carried it out. */
-  async #ask(op: 'disarm' | 'sum' | 'view'): Promise<void> {
+  async #ask(op: 'disarm' | 'poll' | 'sum' | 'view'): Promise<void> {
     const asked = this.#running()
     this.#sum = 0
     for (const process of asked) {

@@ -1,4 +1,5 @@
 import type { Threshold } from '../../lib/common/pure/thresholds.js'
+import type { Bandwidth } from '../world/bandwidth.js'
 import type { Conditions } from '../world/conditions.js'
 import type { CallCommand, CallLimits } from './calls/plan.js'
 import type { Payload } from './values.js'
@@ -83,6 +84,8 @@ export type Step =
   | { readonly op: 'settle' }
   /** Reads every process, and ends no fault. */
   | { readonly op: 'inspect' }
+  /** Ends all paced writes, and polls the processes until their copies are current or overdue. Ends no fault. */
+  | { readonly op: 'catchUp' }
   /** Processes on `count` machines, from `first` on, join through `seed` and stop, one after the other. */
   | { readonly op: 'visit'; readonly first: number; readonly count: number; readonly seed: number }
   | { readonly op: 'stall'; readonly machine: number; readonly ms: number }
@@ -115,6 +118,8 @@ export type NetworkStep =
   | { readonly op: 'deafen'; readonly machine: number }
   /** All links get an MTU of `mtuMin` or more, except for what the `spared` machines send. That excuses no rule. */
   | { readonly op: 'narrow'; readonly mtu: number; readonly spared?: readonly number[] }
+  /** Each of the machines gets a narrow link. That excuses only delays. */
+  | { readonly op: 'throttle'; readonly machines: readonly number[]; readonly bandwidth: Bandwidth }
   | { readonly op: 'heal' }
   | { readonly op: 'skew'; readonly machine: number; readonly ms: number }
 
@@ -153,6 +158,13 @@ interface Writing extends Payload {
   readonly count: number
   /** Whether the program waits for `drain` when a write returns false. */
   readonly heedsDrain: boolean
+  readonly pace?: Pace
+}
+
+/** A steady load in place of a burst: one write in each interval, to so many keys in turn. */
+export interface Pace {
+  readonly everyMs: number
+  readonly keys: number
 }
 
 export const handlers = ['know', 'hear', 'change', 'join', 'serve', 'peer:start', 'peer:stop'] as const

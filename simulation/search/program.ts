@@ -4,7 +4,7 @@ import type { Telepathine } from '../../lib/telepathine.js'
 import type { Release } from '../release.js'
 import { CallProgram } from './calls/program.js'
 import type { Abilities, Happening, View } from './facts.js'
-import { paces, stopMs, type Command, type Feature, type Handler, type Limits, type World } from './plan.js'
+import { paces, stopMs, type Command, type Feature, type Handler, type Limits, type Pace, type World } from './plan.js'
 import { hasWarnedOfWrites } from './prepare.js'
 import { bytesOf, idOf, idsPerProcess, isNested, makeValue, spoil, type Payload } from './values.js'
 import { believed, readView, sumOf } from './view.js'
@@ -34,7 +34,7 @@ export interface Surroundings {
 /** A command of the plan, or one that the operator needs for its own steps. */
 export type Order =
   | Command
-  | { readonly op: 'start' | 'drain' | 'disarm' | 'view' | 'inspect' | 'sum' }
+  | { readonly op: 'start' | 'drain' | 'disarm' | 'view' | 'inspect' | 'poll' | 'sum' }
   | { readonly op: 'addPeer'; readonly address: string }
   | { readonly op: 'probe'; readonly targets: readonly string[]; readonly timeout: number }
 
@@ -53,6 +53,8 @@ export class Program {
   #lastId: number
   /** Rises with each stop, which ends the loops that wait for `drain`. */
   #stops = 0
+  /** Rises with each order `disarm`, which ends the paced writes. */
+  #disarms = 0
   #isRunning = false
   readonly #reactions = new Map<Handler, Command>()
   readonly #kept: (readonly [value: unknown, id: number])[] = []
@@ -102,6 +104,7 @@ export class Program {
       case 'react':
         return void this.#reactions.set(order.on, order.command)
       case 'disarm':
+        this.#disarms++
         this.#reactions.clear()
         this.#calls?.disarm()
         return report({ is: 'summed', sum: 0 })
@@ -118,6 +121,8 @@ export class Program {
         return report({ is: 'viewed', view: this.#view() })
       case 'inspect':
         return report({ is: 'inspected', view: this.#view() })
+      case 'poll':
+        return report({ is: 'polled', view: this.#view() })
       case 'sum':
         return report({ is: 'summed', sum: sumOf(this.#view()) + (this.#calls?.sum() ?? 0) })
     }
@@ -239,23 +244,28 @@ export class Program {
 
   /** Repeats a write until it is refused. `write` returns false as `set` does. */
   #repeat(order: Repeated, write: (key: string) => boolean, first = 0): void {
-    const { op, key = '', count = 1, heedsDrain = false, shape = 'number', size = 0 } = order
+    const { op, key = '', count = 1, heedsDrain = false, shape = 'number', size = 0, pace } = order
     const { report } = this.#around
-    const stops = this.#stops
+    const [stops, disarms] = [this.#stops, this.#disarms]
+    const resumeAt = (next: number) => (): void => {
+      const hasEnded = stops !== this.#stops || (pace !== undefined && disarms !== this.#disarms)
+      if (!hasEnded) this.#repeat(order, write, next)
+    }
     let isHeld = false
     for (let i = first; i < count && stops === this.#stops; i++) {
-      const numbered = count === 1 ? key : `${key}${i}`
+      const numbered = count === 1 ? key : `${key}${i % (pace?.keys ?? count)}`
+      let hasRoom: boolean
       try {
-        if (write(numbered)) continue
+        hasRoom = write(numbered)
       } catch (error) {
         const sizes = { keyBytes: Buffer.byteLength(numbered), bytes: bytesOf({ shape, size }) }
         const facts = { op, code: codeOf(error), message: String(error), isNested: isNested({ shape, size }) }
         return report({ is: 'refused', isShared: op === 'add' || order.space === 'maps', ...facts, ...sizes })
       }
-      if (!isHeld) report({ is: 'held' })
-      isHeld = true
-      if (!heedsDrain) continue
-      return void this.#peer.once('drain', () => stops === this.#stops && this.#repeat(order, write, i + 1))
+      if (!hasRoom && !isHeld) report({ is: 'held' })
+      isHeld ||= !hasRoom
+      if (!hasRoom && heedsDrain) return void this.#peer.once('drain', resumeAt(i + 1))
+      if (pace !== undefined) return this.#around.after(pace.everyMs, resumeAt(i + 1))
     }
   }
 
@@ -345,7 +355,7 @@ export class Program {
   }
 }
 
-type Repeated = Partial<Payload & { key: string; space: string; count: number; heedsDrain: boolean }> & {
+type Repeated = Partial<Payload & { key: string; space: string; count: number; heedsDrain: boolean; pace: Pace }> & {
   readonly op: string
 }
 

@@ -40,7 +40,11 @@ export async function run({ world, steps }: Plan, options: RunOptions = {}): Pro
     operator.notice(fact)
   }
   const stage = isReal ? new RealStage(await freePort(), record) : new SimulatedStage(world, releases, record)
-  const operator = new Operator(stage, world, (index) => abilities(world, releases[index ?? -1] ?? present), record)
+  const abilitiesOf = (index: number | undefined): Abilities => abilities(world, releases[index ?? -1] ?? present)
+  const operator = new Operator(stage, world, abilitiesOf, record, () => {
+    judge()
+    return model.isCatchingUp
+  })
   const model = new Model(world, stage.isExact, unchecked)
   const judge = (): void => {
     // facts of real processes arrive in any order

@@ -146,6 +146,9 @@ export class SimulatedStage implements Stage {
           for (const to of this.#others(from)) network.link(from, to, { mtu: Infinity })
         }
         return network.set({ mtu: step.mtu })
+      case 'throttle':
+        for (const machine of step.machines) network.throttle(indexOf(machine), step.bandwidth)
+        return
       case 'heal':
         this.#doLookupsFail = this.#isRejecting = false
         this.publish(this.#published)

@@ -40,6 +40,9 @@ export class Membership implements Part {
     const areSettled = other === undefined && truth.isSettled(peer) && truth.isSettled(observer)
     const areUntouched = reach.isUntouched(peer, settledAt) && reach.isUntouched(observer, settledAt)
     if (!areSettled || !areUntouched || !peer.isConfirmed) return this.#check.excuse(rule)
+    // The repeats of releases up to 1.6.0 can crowd the heartbeats of any peer out of a narrow link.
+    const isCrowded = reach.hasNarrowLinks && truth.running().some(({ isReleased }) => isReleased)
+    if (peer.isRunning && isCrowded) return this.#check.excuse(rule)
     const report = `${observer.label} reports ${peer.label} as ${reason}`
     this.#check('falseDeath', !peer.isRunning, () => report)
     if (peer.end === 'stop') return this.#check('leave', reason === 'left', () => report)

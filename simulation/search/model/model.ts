@@ -1,6 +1,7 @@
 import { Calls } from '../calls/model.js'
 import type { Fact, View } from '../facts.js'
 import type { World } from '../plan.js'
+import { CatchUp } from './catch-up.js'
 import { Counters } from './counters.js'
 import { Events } from './events.js'
 import { Health } from './health.js'
@@ -23,6 +24,7 @@ export class Model {
   readonly excused: Partial<Record<Rule, number>> = {}
   readonly #truth: Truth
   readonly #calls: Calls
+  readonly #catchUp: CatchUp
   readonly #parts: readonly Part[]
   readonly #unchecked: readonly Rule[]
   #views = new Map<Process, View>()
@@ -31,14 +33,21 @@ export class Model {
     this.#unchecked = unchecked
     const truth = (this.#truth = new Truth(world, isExact))
     this.#calls = new Calls(truth, this.#check)
+    this.#catchUp = new CatchUp(truth, this.#check)
     this.#parts = [
       ...[Membership, Joining, Health, Keys, Events, Presence, Counters, Lasting].map(
         (Kind) => new Kind(truth, this.#check),
       ),
       this.#calls,
+      this.#catchUp,
       new Registers(truth, this.#check, 'maps'),
       new Registers(truth, this.#check, 'beliefs'),
     ]
+  }
+
+  /** Whether the step `catchUp` must poll again. */
+  get isCatchingUp(): boolean {
+    return this.#catchUp.isPending
   }
 
   /** Takes the next fact in the order of time. */
@@ -48,6 +57,7 @@ export class Model {
     const process = truth.processes[fact.by - 1]
     if (fact.is === 'broke') this.#check(fact.how, false, () => fact.message)
     if (fact.is === 'disturbed') this.#calls.disturbed()
+    if (fact.is === 'compared') this.#catchUp.compare()
     if (process !== undefined) {
       for (const part of this.#parts) part.take(fact, process)
       if (fact.is === 'viewed') this.#views.set(process, fact.view)

@@ -1,3 +1,4 @@
+import type { Bandwidth } from '../../world/bandwidth.js'
 import type { FactOf } from '../facts.js'
 
 /** After a fault of the network, dials time out and are repeated for so long. */
@@ -31,6 +32,7 @@ export class Reach {
   rejectsUntil = -Infinity
   readonly #slowness: number
   #faults: Fault[] = []
+  readonly #bandwidths = new Map<string, Bandwidth>()
 
   constructor(slowness: number) {
     this.#slowness = slowness
@@ -49,6 +51,19 @@ export class Reach {
   /** Whether there has been no fault anywhere since a time. */
   isFaultless(since: number): boolean {
     return this.#faults.every(({ until }) => until < since)
+  }
+
+  /** Whether all faults had ended by a time. Peers may still have had to dial again. */
+  hasHealedBy(at: number): boolean {
+    return this.#faults.every(({ until }) => until <= at + redialMs * this.#slowness)
+  }
+
+  get hasNarrowLinks(): boolean {
+    return this.#bandwidths.size > 0
+  }
+
+  bandwidthOf({ name }: Named): Bandwidth {
+    return this.#bandwidths.get(name) ?? {}
   }
 
   /** The machine that receives nothing, if that still lasts and is the only fault of this round. */
@@ -72,8 +87,14 @@ export class Reach {
     this.#faults.push({ until: Infinity, names: isLink ? names : undefined, hinders, ...deaf })
   }
 
+  /** A narrow link is no fault: all messages still get through. */
+  throttled({ names, bandwidth }: FactOf<'throttled'>): void {
+    for (const name of names) this.#bandwidths.set(name, { ...this.#bandwidths.get(name), ...bandwidth })
+  }
+
   /** The network has no faults from `at` on. */
   healed(at: number): void {
+    this.#bandwidths.clear()
     for (const fault of this.#faults) if (fault.until === Infinity) fault.until = at + redialMs * this.#slowness
     this.lookupsFailUntil = Math.min(this.lookupsFailUntil, at)
     this.rejectsUntil = Math.min(this.rejectsUntil, at)

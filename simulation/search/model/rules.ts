@@ -17,6 +17,7 @@ export const rules = {
   healthyMembers: 'healthy peers keep each other while one fault lasts',
   healthyWrites: "healthy peers get each other's writes and events while one fault lasts",
   dialRate: 'a peer pauses before it dials a failed address again',
+  catchUp: 'on narrow links, copies are current soon after the links could have carried what was missing',
   joinTime: 'joined() resolves soon if a seed answers',
   founding: 'a peer founds a cluster only if it finds none, soon if it has no seeds, and says so',
   patience: 'a failed dial or look-up is not taken for an empty cluster before five seconds',

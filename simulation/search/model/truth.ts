@@ -10,6 +10,8 @@ export type { Process }
 
 /** How long a faulty network can hold a message back: a stream breaks before, and clogs are shorter. */
 const heldBackMs = 30_000
+/** How long a message can wait on a narrow link: no round with such links lasts longer. */
+const queuedMs = 600_000
 
 /** One part of the model. */
 export interface Part {
@@ -127,6 +129,9 @@ export class Truth {
         if (fact.how !== 'lookups') this.#delays.push({ until: Infinity, ms: heldBackMs })
         this.reach.disturbed(fact)
         return this.#disturbed()
+      case 'throttled':
+        this.#delays.push({ until: Infinity, ms: queuedMs })
+        return this.reach.throttled(fact)
       case 'healed':
         return this.reach.healed(fact.from)
       case 'unconfirmed':

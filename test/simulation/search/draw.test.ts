@@ -17,6 +17,7 @@ t.test('the switches leave plans with every feature, step, command and threshold
   t.strictSame(sorted(plans.flatMap(({ world }) => world.features)), sorted(features))
   t.strictSame(sorted(plans.flatMap(({ world }) => Object.keys(world.thresholds))), sorted(Object.keys(thresholds)))
   t.strictSame(sorted(steps.map((step) => (step.op === 'end' ? step.how : step.op))), [
+    'catchUp',
     'clog',
     'cycle',
     'deafen',
@@ -37,6 +38,7 @@ t.test('the switches leave plans with every feature, step, command and threshold
     'start',
     'stop',
     'suspend',
+    'throttle',
     'vanish',
     'visit',
     'wait',
@@ -97,6 +99,18 @@ t.test('the switches for releases spare only the peers of a release from the fau
   t.match(switched({ op: 'deafen', machine: 0 }), [{ op: 'link', from: 1, to: 0 }])
   t.strictSame(switched({ op: 'narrow', mtu: 1_280 }), [{ op: 'narrow', mtu: 1_280, spared: [0] }])
   t.match(switched({ op: 'visit', first: 2, count: 200, seed: 0 }), [{ op: 'visit' }])
+})
+
+t.test('narrow links meet overloads and healed partitions, with keys, maps and events', async (t) => {
+  const kinds = plans.flatMap(({ steps }) => {
+    if (steps.at(-2)?.op !== 'catchUp') return []
+    const round = steps.slice(steps.slice(0, -1).findLastIndex(({ op }) => op === 'settle'))
+    return commandsIn(round).map(
+      (command) => `${'pace' in command ? 'overload' : 'partition'} ${'space' in command ? command.space : 'events'}`,
+    )
+  })
+  const expected = ['overload', 'partition'].flatMap((story) => ['events', 'keys', 'maps'].map((x) => `${story} ${x}`))
+  t.strictSame(sorted(kinds), expected)
 })
 
 t.test('maxPeers leaves room for a cluster that grows from one peer to ten', async (t) => {

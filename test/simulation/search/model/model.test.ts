@@ -58,6 +58,10 @@ const steps: Step[] = [
   { op: 'wait', ms: 15_000 },
   { op: 'inspect' },
   settle,
+  ...on(0, set('keys', 'polled')),
+  { op: 'catchUp' },
+  { op: 'wait', ms: 16_000 },
+  settle,
 ]
 
 const right: Fact[] = []
@@ -118,6 +122,12 @@ const deafened = first(right, 'disturbed')
 const dropsDeaf = ({ by, peer }: FactOf<'peer:stop'>) => by === 1 && peer === deafened.names[0]
 const whileDeaf = (other: object) => edit('peer:stop', beside(other), dropsDeaf)
 
+/** Repeats the poll when its time is over. The rule needs no narrow link for that. */
+const pollsAgain = (compared: Fact) => {
+  const again = [...right.filter(({ is }) => is === 'polled'), compared]
+  return [compared, ...again.flatMap(later(15_001))]
+}
+
 const planted: Record<Rule, Plant[]> = {
   crash: [edit('said', beside({ is: 'error', message: 'no', isOwn: false }))],
   hang: [edit('said', beside({ is: 'held' }))],
@@ -159,6 +169,7 @@ const planted: Record<Rule, Plant[]> = {
     edit('heard', later(15_500), ({ by, at }) => by === 2 && at > deafened.at),
   ],
   dialRate: [edit('said', beside({ is: 'dialled', address: '10.0.0.9:9000', count: 51, ms: 9_000 }))],
+  catchUp: [(facts) => views('polled', 2, noKeysOf(0))(edit('compared', pollsAgain)(facts))],
   joinTime: [
     edit(
       'joined',

@@ -1,0 +1,156 @@
+import type { Fact, FactOf, View } from '../facts.js'
+import { agreementMs } from '../plan.js'
+import type { Check } from './rules.js'
+import { entryOf, type Part, type Process, type Truth } from './truth.js'
+
+/** Copies may take so many times as long as the links need, beside `agreementMs`. The README gives the reason. */
+const timesNeeded = 6
+/** A shorter event can expire without a report. */
+const eventMsMin = 10_000
+
+interface Write {
+  readonly writer: Process
+  readonly fact: FactOf<'set'>
+}
+
+/** The bytes of one writer that one reader lacks. */
+interface Gap {
+  readonly writer: Process
+  readonly reader: Process
+  readonly bytes: number
+}
+
+/** When the writes ended, and how long the narrowest link needs for the gaps of that moment. */
+interface Start {
+  readonly at: number
+  readonly neededMs: number
+}
+
+/** How soon copies are current on narrow links, once the writes have ended. */
+export class CatchUp implements Part {
+  readonly #truth: Truth
+  readonly #check: Check
+  /** The latest write of each key in this round. Undefined: it does not last, or the key has several writers. */
+  readonly #writes = new Map<string, Write | undefined>()
+  /** The events of this round, and for each receiver those that it has heard, and its missed ones by sender. */
+  readonly #said = new Map<Process, FactOf<'said'>[]>()
+  readonly #heard = new Map<Process, { readonly ids: Set<number>; readonly missed: Map<string, number> }>()
+  readonly #views = new Map<Process, View>()
+  #start: Start | undefined
+
+  constructor(truth: Truth, check: Check) {
+    this.#truth = truth
+    this.#check = check
+  }
+
+  /** Whether some copy is behind, and still has time. */
+  get isPending(): boolean {
+    return this.#start !== undefined
+  }
+
+  take(fact: Fact, process: Process): void {
+    switch (fact.is) {
+      case 'set':
+      case 'deleted':
+        return this.#written(fact, process)
+      case 'said':
+        if (fact.durationMs >= eventMsMin * this.#truth.slowness) entryOf(this.#said, process, () => []).push(fact)
+        return
+      case 'heard':
+        return void this.#heardBy(process).ids.add(fact.id)
+      case 'missed': {
+        const { missed } = this.#heardBy(process)
+        return void missed.set(fact.peer, (missed.get(fact.peer) ?? 0) + fact.count)
+      }
+      case 'polled':
+        return void this.#views.set(process, fact.view)
+      default:
+    }
+  }
+
+  /** Judges the views of one poll. The first poll starts the time. */
+  compare(): void {
+    const truth = this.#truth
+    const gaps = this.#gaps()
+    this.#views.clear()
+    const { at, neededMs } = (this.#start ??= { at: truth.now, neededMs: this.#neededMs(gaps) })
+    const allowedMs = timesNeeded * neededMs + agreementMs * truth.slowness
+    if (gaps.some(({ bytes }) => bytes > 0) && truth.now - at < allowedMs) return
+    this.#start = undefined
+    if (!this.#isPromised(at)) return this.#check.excuse('catchUp')
+    for (const { writer, reader, bytes } of gaps) {
+      this.#check(
+        'catchUp',
+        bytes === 0,
+        () =>
+          `${reader.label} lacks ${bytes} bytes of ${writer.label} after ${Math.round(truth.now - at)} ms; ` +
+          `the links needed ${Math.round(neededMs)} ms, so ${Math.round(allowedMs)} ms are allowed`,
+      )
+    }
+  }
+
+  settled(): void {
+    this.#writes.clear()
+    this.#said.clear()
+    this.#heard.clear()
+  }
+
+  #written(fact: FactOf<'set' | 'deleted'>, writer: Process): void {
+    const place = `${fact.space} ${fact.space === 'keys' ? writer.number : ''} ${fact.key}`
+    const isOwn = !this.#writes.has(place) || this.#writes.get(place)?.writer === writer
+    const isPlain = fact.is === 'set' && fact.space !== 'beliefs' && fact.defaultAt === undefined
+    this.#writes.set(place, isOwn && isPlain && fact.ttlMs === Infinity ? { writer, fact } : undefined)
+  }
+
+  /** An earlier release sends repeats, and so fills the links of the other peers too. */
+  #isPromised(since: number): boolean {
+    const truth = this.#truth
+    const isSound = (each: Process): boolean => !each.isReleased && truth.isSettled(each)
+    return truth.isExact && truth.reach.hasHealedBy(since) && truth.running().every(isSound)
+  }
+
+  /** One for each reader of each peer that has written in this round. */
+  #gaps(): Gap[] {
+    const writes = [...this.#writes.values()].filter((write) => write !== undefined)
+    return [...this.#views.keys()].flatMap((writer) => {
+      const own = writes.filter((write) => write.writer === writer).map(({ fact }) => fact)
+      if (own.length === 0 && !this.#said.has(writer)) return []
+      return [...this.#views].flatMap(([reader, view]) => {
+        if (reader === writer) return []
+        const lacks = ({ space, key, id, bytes }: FactOf<'set'>): boolean =>
+          reader.features.includes(space) &&
+          (space === 'maps' ? view.maps : view.keys.get(writer.name))?.get(key) !== id &&
+          !reader.mayLeaveOut(writer, key, bytes)
+        return { writer, reader, bytes: bytesIn(own.filter(lacks)) + bytesIn(this.#awaited(writer, reader)) }
+      })
+    })
+  }
+
+  /** The events that a reader has neither heard nor reported as missed. */
+  #awaited(writer: Process, reader: Process): FactOf<'said'>[] {
+    const { ids, missed } = this.#heardBy(reader)
+    return (this.#said.get(writer) ?? [])
+      .filter(({ id, bytes }) => !ids.has(id) && !reader.mayLeaveOut(writer, '', bytes))
+      .slice(missed.get(writer.name) ?? 0)
+  }
+
+  /** The time of the slowest link, if each writer sends each missing byte once to each reader. */
+  #neededMs(gaps: readonly Gap[]): number {
+    const seconds = this.#truth.running().flatMap((each) => {
+      const { sendBytesPerSecond = Infinity, receiveBytesPerSecond = Infinity } = this.#truth.reach.bandwidthOf(each)
+      return [
+        bytesIn(gaps.filter(({ writer }) => writer === each)) / sendBytesPerSecond,
+        bytesIn(gaps.filter(({ reader }) => reader === each)) / receiveBytesPerSecond,
+      ]
+    })
+    return 1_000 * Math.max(0, ...seconds)
+  }
+
+  #heardBy(receiver: Process): { readonly ids: Set<number>; readonly missed: Map<string, number> } {
+    return entryOf(this.#heard, receiver, () => ({ ids: new Set(), missed: new Map() }))
+  }
+}
+
+function bytesIn(items: readonly { readonly bytes: number }[]): number {
+  return items.reduce((sum, { bytes }) => sum + bytes, 0)
+}
