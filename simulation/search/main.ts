@@ -16,7 +16,7 @@ import type { Plan } from './plan.js'
 import { formatPlan, readPlan } from './plan-file.js'
 import { run } from './run.js'
 import { shrink, withFewerSteps } from './shrink.js'
-import { applySwitches, isEarlyRelease, isOldRelease, switchesFor } from './switches.js'
+import { applySwitches, hasRecentFaults, isEarlyRelease, isOldRelease, switchesFor } from './switches.js'
 import { Tally } from './tally.js'
 
 interface Options {
@@ -50,7 +50,11 @@ const options = command.parse().opts<Options>()
 const isReal = options.real === true
 if (isReal && options.beside.length > 0) command.error('error: --real runs these sources only; leave out --beside')
 const releases = await Promise.all(options.beside.map(releaseIn))
-const avoidable = switchesFor(releases.length > 0, releases.some(isOldRelease), releases.some(isEarlyRelease))
+const avoidable = switchesFor(
+  releases.some(hasRecentFaults),
+  releases.some(isOldRelease),
+  releases.some(isEarlyRelease),
+)
 const active = avoidable.filter((name) => !options.allow.includes(name))
 
 const subject = (['durable', 'entities'] as const).find((name) => options[name] === true)

@@ -17,16 +17,21 @@ export function isOldRelease({ Telepathine }: Release): boolean {
   return !('isFounder' in Telepathine.prototype)
 }
 
+/** Whether a release is 1.5.0 or earlier, and so has the `recentFaults`. */
+export function hasRecentFaults({ Gossip }: Release): boolean {
+  return !('flushAtExit' in Gossip.prototype)
+}
+
 /** The names of the faults that a run must avoid. */
 export function switchesFor(
-  isBesideRelease: boolean,
-  isBesideOldRelease = isBesideRelease,
+  isBesideRecentFaults: boolean,
+  isBesideOldRelease = isBesideRecentFaults,
   isBesideEarlyRelease = isBesideOldRelease,
 ): string[] {
   return Object.keys({
     ...(isBesideEarlyRelease && earlyFaults),
     ...(isBesideOldRelease && releasedFaults),
-    ...(isBesideRelease && recentFaults),
+    ...(isBesideRecentFaults && recentFaults),
     ...openFaults,
   })
 }

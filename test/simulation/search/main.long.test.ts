@@ -1,8 +1,10 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { present, releaseIn } from '../../../simulation/release.js'
 import { formatPlan, readPlan, type KeptPlan } from '../../../simulation/search/plan-file.js'
 import { recentFaults } from '../../../simulation/search/released-faults.js'
+import { hasRecentFaults } from '../../../simulation/search/switches.js'
 import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { search } from './fixtures/search.js'
 
@@ -37,6 +39,11 @@ for (const name of Object.keys(recentFaults)) {
     t.match(await search(t, ...args), { code: 0 })
   })
 }
+
+t.test('the switches for 1.5.0 hide no fault of a later release', async (t) => {
+  t.notOk(hasRecentFaults(await releaseIn(await releasedPackage('4c08375'))))
+  t.notOk(hasRecentFaults(present))
+})
 
 t.test('a finding ends with 1 and a command that repeats it, and shrinks to a plan that has it too', async (t) => {
   const allowed = ['--beside', await releasedPackage('031fd48'), '--allow', 'counter-peers-disagree']
