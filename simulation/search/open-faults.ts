@@ -1,8 +1,13 @@
-import type { Switch } from './rewrite.js'
+import { commands, type Switch } from './rewrite.js'
 
 /**
  * Faults that the search has found and that are not mended yet. Each has a switch that takes its trigger out of all
  * plans or excuses its rule, so that the search can go on to others. Each has a plan in `test/simulation/search/kept`.
  * The mend of a fault moves its switch to `released-faults.ts`.
  */
-export const openFaults: Readonly<Record<string, Switch>> = {}
+export const openFaults: Readonly<Record<string, Switch>> = {
+  /** Without UDP, heartbeats wait behind the broadcasts of an overload. Only an overload has commands with a pace. */
+  'overload-delays-heartbeats': commands((command, { world }) =>
+    !world.udp && 'pace' in command ? undefined : command,
+  ),
+}
