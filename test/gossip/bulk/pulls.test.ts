@@ -89,7 +89,7 @@ const silences = {
 }
 
 for (const [name, silence] of Object.entries(silences)) {
-  t.test(`a receiver turns to another source when its source ${name}`, async (t) => {
+  long(`a receiver turns to another source when its source ${name}`, async (t) => {
     const { sim, newcomer, arrivals, hasAll } = await joining(t, 3, 100, 10_000)
     throttle(sim, [3], 200_000)
     await sim.run(2_000)
@@ -114,7 +114,7 @@ for (const [count, bytes] of [
   })
 }
 
-t.test('a value that exceeds many windows is pulled once, beside calls', async (t) => {
+long('a value that exceeds many windows is pulled once, beside calls', async (t) => {
   const { sim, newcomer, arrivals, hasAll } = await joining(t, 3, 1, 1e6)
   const beginCalls = caller(sim, sim.peers[1]!, newcomer)
   throttle(sim, [3], 100_000)

@@ -17,7 +17,7 @@ function overload(sim: Simulation, reader: number, write = kinds.keys.write as (
 }
 
 for (const name of ['keys', 'entries of a map'] as const) {
-  t.test(`a reader that stays behind with ${name} gets offers, and broadcasts again later`, async (t) => {
+  long(`a reader that stays behind with ${name} gets offers, and broadcasts again later`, async (t) => {
     const { write, watch } = kinds[name]
     const sim = await formed(t, { peers: 3 })
     const [writer, slow, fast] = sim.peers as [Telepathine, Telepathine, Telepathine]
@@ -82,7 +82,8 @@ function heedDrain(sim: Simulation, count: number) {
   })
   const progress = { said: 0 }
   const write = (): void => {
-    while (progress.said < count && (progress.said++, writer.say('row', text(20_000))));
+    for (let hasRoom = true; hasRoom && progress.said < count; progress.said++)
+      hasRoom = writer.say('row', text(20_000))
   }
   writer.on('drain', write)
   write()

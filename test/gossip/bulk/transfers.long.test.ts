@@ -78,7 +78,7 @@ t.test('a rolling upgrade from the last release without pulls loses nothing in s
     // The first events between two peers can have a gap. Towards an earlier release, that lasts as long as it lags.
     for (const other of upgraded) {
       accounts[index]![other]!.begin(said[other]!)
-      accounts[other]![index]!.begin(said[index]!)
+      accounts[other]![index]!.begin(said[index])
     }
   }
   await sim.run(15_000)
@@ -88,7 +88,7 @@ t.test('a rolling upgrade from the last release without pulls loses nothing in s
   await sim.run(5_000)
   t.strictSame(sim.differences(), [])
   const entries = sim.peers.map((peer) =>
-    Object.fromEntries([...peer.map('m')].map(([key, value]) => [key, (value as number[])[0]])),
+    Object.fromEntries(Array.from(peer.map('m'), ([key, value]) => [key, (value as number[])[0]])),
   )
   t.equal(Object.keys(entries[0]!).length, 16 * size)
   for (const each of entries) t.strictSame(each, entries[0])
