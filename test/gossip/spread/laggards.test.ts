@@ -100,6 +100,20 @@ for (const readers of [1, 3]) {
   })
 }
 
+long('small writes do not pile up in the connection to a slow reader that datagrams do not reach', async (t) => {
+  const sim = await formed(t, { peers: 2 })
+  const writer = sim.peers[0]!
+  sim.network.set({ datagrams: false })
+  await sim.run(15_000)
+  throttle(sim, [1], 50_000)
+  const arrivals = new Arrivals(t)
+  let serial = 0
+  writer.every(2, () => serial < 2_000 && writer.set(`k${serial++ % 16}`, [serial, text(1_000)]))
+  await runUntil(sim, () => serial === 2_000)
+  await runUntil(sim, () => sim.differences().length === 0, 10_000)
+  t.ok(arrivals.bytes({ kind: 'news' }) < 700_000, `${arrivals.bytes({ kind: 'news' })} bytes`)
+})
+
 long('when the only reader that keeps up is gone, a laggard holds the writer back', async (t) => {
   const sim = await formed(t, { peers: 3 })
   const load = overload(sim, 1)
