@@ -1,20 +1,19 @@
-/**
- * How long a window should take. Calls wait behind all that a connection holds, so it is short. But the link is idle
- * for a round trip after each window, so that of a distant source lasts `roundTrips`.
- */
-const windowMs = { min: 500, max: 2_000 }
+/** Calls wait behind all that a connection holds, so a window should pass the link in about this time. */
+const windowMs = 500
+/** The link idles for a round trip after each window. So a distant source's lasts this many, up to `stretchMax`. */
 const roundTrips = 10
+const stretchMax = 4
 /** A burst can pass a narrow link at once, so one measurement is trusted only this far. */
 const growthMax = 16
 /** Largest window. A source sends no more for one request, whatever that asks for. */
 export const windowBytesMax = 16 << 20
 
 /** How many bytes a receiver asks of one source at a time. It follows the speed at which the last ones arrived. */
-export class Window {
+export class PullWindow {
   readonly #bytesMin: number
   #bytes: number
-  #isMeasured = false
-  #speed = 0
+  #speed: number | undefined
+  #askedAt = 0
   /** When the answer began to arrive. The time before is the round trip, which says nothing about the bandwidth. */
   #beganAt: number | undefined
   #timedBytes = 0
@@ -23,18 +22,28 @@ export class Window {
     this.#bytes = this.#bytesMin = bytesMin
   }
 
+  /** The size for a source nearby. */
   get bytes(): number {
     return this.#bytes
   }
 
-  /** Bytes that arrive in a second, with the pauses between windows. It is too low until `isMeasured`. */
-  get speed(): number {
+  /** Bytes that arrive in a millisecond, with the wait for each window. Undefined until an answer was long enough. */
+  get speed(): number | undefined {
     return this.#speed
   }
 
-  /** Whether the speed of the source has limited the window yet. */
-  get isMeasured(): boolean {
-    return this.#isMeasured
+  /** How long the latest answer took to begin. */
+  get waitMs(): number {
+    return (this.#beganAt ?? this.#askedAt) - this.#askedAt
+  }
+
+  /** Begins a window, and returns its size. */
+  open(now: number, roundTripMs = 0): number {
+    this.#askedAt = now
+    this.#beganAt = undefined
+    this.#timedBytes = 0
+    const stretch = Math.min(stretchMax, Math.max(1, (roundTrips * roundTripMs) / windowMs))
+    return Math.min(windowBytesMax, Math.round(this.#bytes * stretch))
   }
 
   /** A part of the answer has arrived. */
@@ -43,16 +52,11 @@ export class Window {
     else this.#timedBytes += bytes
   }
 
-  /** The answer is complete. A short and quick one leaves the window as it is. */
-  end(now: number, roundTripMs = 0): void {
-    const ms = Math.min(windowMs.max, Math.max(windowMs.min, roundTrips * roundTripMs))
-    const tookMs = now - (this.#beganAt ?? now)
-    const growth = Math.min(growthMax, ms / tookMs)
-    const bytes = Math.max(this.#timedBytes * growth, tookMs > ms ? this.#bytesMin : this.#bytes)
-    this.#bytes = Math.min(windowBytesMax, Math.round(bytes))
-    this.#speed = (1_000 * this.#bytes) / (ms + roundTripMs)
-    this.#isMeasured ||= growth < growthMax
-    this.#beganAt = undefined
-    this.#timedBytes = 0
+  /** The answer is complete. A short and quick one says nothing. */
+  close(now: number): void {
+    const [bytes, tookMs] = [this.#timedBytes, Math.max(1, now - (this.#beganAt ?? now))]
+    const isSlow = tookMs > windowMs
+    this.#bytes = Math.max(bytes * Math.min(growthMax, windowMs / tookMs), isSlow ? this.#bytesMin : this.#bytes)
+    if (isSlow || bytes >= this.#bytesMin / 2) this.#speed = ((bytes / tookMs) * windowMs) / (windowMs + this.waitMs)
   }
 }

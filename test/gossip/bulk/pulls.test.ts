@@ -126,6 +126,27 @@ long('a value that exceeds many windows is pulled once, beside calls', async (t)
   t.ok(calls.length > 20 && Math.max(...calls) < 2_000, `calls took up to ${Math.max(...calls)} ms`)
 })
 
+long('a distant newcomer copies a large value once, although it has seven sources', async (t) => {
+  const sim = await formed(t, { peers: 8, latencyMs: [40, 44] })
+  const owner = sim.peers[0]!
+  owner.set('large', text(5e6))
+  await sim.run(3_000)
+  const arrivals = new Arrivals(t)
+  const newcomer = sim.add()
+  throttle(sim, [8], 12e6)
+  await runUntil(sim, () => newcomer.getRemote(owner.name, 'large') !== undefined, 2_000)
+  t.ok(arrivals.bytes({ kind: 'part' }) < 5.5e6, `${arrivals.bytes({ kind: 'part' })} bytes`)
+})
+
+long('a join waits for a large value for as long as its parts arrive', async (t) => {
+  const { sim, newcomer, hasAll } = await joining(t, 2, 1, 800_000)
+  throttle(sim, [2], 100_000)
+  const results: boolean[] = []
+  void newcomer.joined().then(() => results.push(hasAll()))
+  await runUntil(sim, () => results.length > 0)
+  t.strictSame(results, [true])
+})
+
 long('a large value arrives although each of its sources is late again and again', async (t) => {
   // With rare heartbeats, the pauses are too short for a death.
   const sim = await formed(t, { peers: 2, options: { heartbeatIntervalMS: 3_000 } })

@@ -71,6 +71,21 @@ t.test('a reader that pauses again and again hears events promptly between its p
   }
 })
 
+long('a distant reader gets broadcasts again after a pause', async (t) => {
+  const sim = await formed(t, { peers: 3, latencyMs: [400, 410], options: { preset: 'wan' } })
+  await sim.run(10_000)
+  const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+  const delays: number[] = []
+  reader.hear('tick', ([at]: [number]) => delays.push(sim.now() - at))
+  writer.every(40, () => writer.say('tick', [sim.now(), text(500)]))
+  await sim.run(2_000)
+  sim.pause(1, 2_500)
+  await sim.run(12_000)
+  delays.length = 0
+  await sim.run(2_000)
+  t.ok(delays.length >= 49 && Math.max(...delays) < 420, `${delays.length} events, up to ${Math.max(...delays)} ms`)
+})
+
 /** Peer 0 says events as fast as `drain` allows. Returns what the other peers have heard and missed. */
 function heedDrain(sim: Simulation, count: number) {
   const [writer, ...readers] = sim.peers as [Telepathine, ...Telepathine[]]
