@@ -6,8 +6,11 @@ import { commands, type Switch } from './rewrite.js'
  * The mend of a fault moves its switch to `released-faults.ts`.
  */
 export const openFaults: Readonly<Record<string, Switch>> = {
-  /** Without UDP, heartbeats wait behind the broadcasts of an overload. Only an overload has commands with a pace. */
+  /**
+   * Without UDP, heartbeats wait behind the broadcasts of an overload. With it some are dropped, which the preset
+   * `local` does not always outlast. Only an overload has commands with a pace.
+   */
   'overload-delays-heartbeats': commands((command, { world }) =>
-    !world.udp && 'pace' in command ? undefined : command,
+    (!world.udp || world.pace === 'local') && 'pace' in command ? undefined : command,
   ),
 }
