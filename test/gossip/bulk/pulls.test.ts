@@ -138,6 +138,18 @@ long('a distant newcomer copies a large value once, although it has seven source
   t.ok(arrivals.bytes({ kind: 'part' }) < 5.5e6, `${arrivals.bytes({ kind: 'part' })} bytes`)
 })
 
+long('a small key arrives that is always rewritten right after a large value', async (t) => {
+  const sim = await formed(t, { peers: 3 })
+  const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+  throttle(sim, [1], 100_000)
+  for (const round of range(30)) {
+    writer.set('large', [round, text(300_000)])
+    writer.set('small', round)
+    await sim.run(1_000)
+  }
+  t.ok((reader.getRemote(writer.name, 'small') as number) > 20)
+})
+
 long('a join waits for a large value for as long as its parts arrive', async (t) => {
   const { sim, newcomer, hasAll } = await joining(t, 2, 1, 800_000)
   throttle(sim, [2], 100_000)
