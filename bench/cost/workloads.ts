@@ -35,7 +35,8 @@ export const workloads: Readonly<Record<string, Workload>> = {
   call: { kind: 'instructions', about: 'a call, one at a time', prepare: (stage) => echoes(stage, 1, 1_200) },
   // The optimizing compiler would outweigh idle peers.
   idle: { kind: 'instructions', about: 'a second of one of 8 idle peers', v8Flags: ['--no-opt'], prepare: idle },
-  joining: { kind: 'traffic', about: 'a newcomer joins 24 settled peers', count: joining },
+  // In about a third of the seeds, a new observer dials once more. The mean of four would move by 5 % with each.
+  joining: { kind: 'traffic', about: 'a newcomer joins 24 settled peers', seeds: 20, count: joining },
   forming: { kind: 'traffic', about: '32 peers start together', count: forming },
   resting: { kind: 'traffic', about: 'a second of one of 8 idle peers', count: resting },
   job: onDatabase('job', 'a peer enqueues a job on PostgreSQL, runs it and reads its outcome'),
