@@ -154,7 +154,7 @@ export class Link {
   }
 
   #sendEnd(other: Link): void {
-    const travelUs = this.#network.travelUs(this.owner.machine, other.owner.machine)
+    const travelUs = this.#network.travelUs(this.owner.machine, other.owner.machine, 0)
     this.#network.time.at(
       Math.max(this.#arrivesUs, this.#network.time.nowUs + Math.ceil(travelUs)),
       this.#inputOf(other.owner, () => {
@@ -176,8 +176,7 @@ export class Link {
     time.after(Math.min(retryMs * 1_000, leftUs), this.#inputOf(this.owner, again))
     if (to === undefined || !this.#passes() || this.#network.chance(this.#network.conditions(from, to).loss)) return
     // TCP handshake, then the first message of the protocol
-    const travelUs =
-      this.#network.travelUs(from, to) + this.#network.travelUs(to, from) + this.#network.travelUs(from, to)
+    const travelUs = this.#travelUs(from, to, 0) + this.#travelUs(to, from, 0) + this.#travelUs(from, to, 100)
     const syn: ScheduledEvent = {
       run: () => {
         if (this.#state !== 'dialling' || this.#other !== undefined || to.isSilent || to.defers('input', syn)) return
@@ -198,7 +197,7 @@ export class Link {
   }
 
   #answer(from: Machine, then: () => void): void {
-    this.#network.time.after(this.#network.travelUs(from, this.owner.machine), this.#inputOf(this.owner, then))
+    this.#network.time.after(this.#travelUs(from, this.owner.machine, 100), this.#inputOf(this.owner, then))
   }
 
   /** Connects this end to the other, which has dialled. */
@@ -255,7 +254,7 @@ export class Link {
     const to = other.owner.machine
     this.#network.frameSent(from, this.peer, frame)
     const { time } = this.#network
-    const travelUs = this.#network.travelUs(from, to) + this.#retransmissionUs(from, to, frame.length)
+    const travelUs = this.#travelUs(from, to, frame.length) + this.#retransmissionUs(from, to, frame.length)
     this.#arrivesUs = Math.max(this.#arrivesUs, time.nowUs + Math.ceil(travelUs))
     const arrival: ScheduledEvent = {
       run: () => {
@@ -297,6 +296,10 @@ export class Link {
     let waitUs = retransmitMs * 1_000
     for (; waitUs < 5_000_000 && this.#network.chance(loss); waitUs *= 2) delayUs += waitUs
     return delayUs
+  }
+
+  #travelUs(from: Machine, to: Machine, bytes: number): number {
+    return this.#network.travelUs(from, to, bytes)
   }
 
   /** Whether both directions are open: a stream needs both. */
