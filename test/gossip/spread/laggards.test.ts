@@ -39,6 +39,21 @@ for (const name of ['keys', 'entries of a map'] as const) {
   })
 }
 
+long("a burst of map entries does not hold up the writer's later events at a slow reader", async (t) => {
+  const sim = await formed(t, { peers: 4 })
+  const [writer, slow] = sim.peers as [Telepathine, Telepathine]
+  const delays: number[] = []
+  slow.hear('tick', (at: number) => delays.push(sim.now() - at))
+  throttle(sim, [1], 100_000)
+  for (const i of range(3_000)) writer.map('m').set(`k${i}`, text(1_000))
+  for (const _ of range(100)) {
+    writer.say('tick', sim.now())
+    await sim.run(100)
+  }
+  await runUntil(sim, () => slow.map('m').size === 3_000, 90_000)
+  t.ok(delays.length === 100 && Math.max(...delays) < 6_000, `${delays.length} events, up to ${Math.max(...delays)} ms`)
+})
+
 long('relays leave a laggard out too, and no other peer', async (t) => {
   const sim = await formed(t, { peers: 24 })
   const arrivals = new Arrivals(t)
