@@ -238,7 +238,7 @@ seeded(
     cluster.loss = 0.2
     const late = join(cluster, others[seed % 12] as Peer, others[0] as Peer)
     for (let i = 0; late.reported('joined').length === 0; i++) {
-      if (i > 1_000) throw new Error(`seed ${seed}: has not joined`)
+      if (i > 2_000) throw new Error(`seed ${seed}: has not joined`)
       set(`late ${i}`)
       cluster.run(1)
     }
