@@ -4,6 +4,7 @@ import { headBytes } from '../gossip/tables/record.js'
 import type { Table } from '../gossip/tables/table.js'
 import { encodeValue } from '../common/codec/values.js'
 import { afterListenerChange, type Handle, type Handles } from './handles.js'
+import { printAs } from './printing.js'
 import { shareAt, shareBytesMax } from './share-sums.js'
 import type { SharedTables } from './shared-tables.js'
 
@@ -39,6 +40,9 @@ export class Counter extends EventEmitter<CounterEvents> {
 
   static {
     afterListenerChange(this.prototype, (handle) => handle.#handles.review(handle))
+    printAs(this.prototype, (counter) =>
+      #table in counter ? { kind: 'Counter', name: counter.name, value: counter.value } : undefined,
+    )
   }
 
   /** @internal */

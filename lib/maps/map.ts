@@ -15,6 +15,7 @@ import { stampBytes } from '../peer/stamps.js'
 import { compile } from '../peer/events/topics.js'
 import { encodeValue } from '../common/codec/values.js'
 import { afterListenerChange, type Handle, type Handles } from './handles.js'
+import { printAs } from './printing.js'
 import type { SharedTables } from './shared-tables.js'
 
 const mapOptions = new OptionReader<SharedMapOptions>(['deletionMS'])
@@ -68,6 +69,9 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
 
   static {
     afterListenerChange(this.prototype, (handle) => handle.#handles.review(handle))
+    printAs(this.prototype, (map) =>
+      #table in map ? { kind: 'SharedMap', name: map.name, size: map.size, entries: map.entries() } : undefined,
+    )
   }
 
   /** @internal */

@@ -6,6 +6,7 @@ import type { Notice } from '../gossip/effects.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { encodeValue } from '../common/codec/values.js'
 import { afterListenerChange, type Handle, type Handles } from './handles.js'
+import { printAs } from './printing.js'
 import type { SharedTables } from './shared-tables.js'
 import { disposable } from '../common/disposable.js'
 
@@ -50,9 +51,17 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   readonly #tracked: Tracked
   /** Entries whose stay is over are hidden, until they are removed and reported. */
   readonly #listed = new Map<string, Map<PresenceEntry<M>, Stay>>()
+  /** The number of visible names. It holds until the next stay ends, which hides many names at once. */
+  #size = 0
+  #countedAtStay = -1
 
   static {
     afterListenerChange(this.prototype, (handle) => handle.#handles.review(handle))
+    printAs(this.prototype, (list) =>
+      #listed in list
+        ? { kind: 'Presence', name: list.name, size: list.size, entries: list.#printed(), wrappers: 2 }
+        : undefined,
+    )
   }
 
   /** @internal */
@@ -94,12 +103,22 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
     return entries
   }
 
+  /** Number of names, as in {@link Presence.list}. A name with several entries counts once. */
+  get size(): number {
+    if (!this.#isCounted) {
+      this.#size = 0
+      for (const name of this.#listed.keys()) if (this.#has(name)) this.#size++
+      this.#countedAtStay = this.#tracked.endedStays
+    }
+    return this.#size
+  }
+
   /**
-   * Number of names, hidden ones included.
+   * Number of names, hidden ones included. It never takes a search.
    *
    * @internal
    */
-  get size(): number {
+  get storedSize(): number {
     return this.#listed.size
   }
 
@@ -114,11 +133,12 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
 
   /** @internal */
   *names(): IterableIterator<string> {
-    for (const name of this.#listed.keys()) if (this.get(name).length > 0) yield name
+    for (const name of this.#listed.keys()) if (this.#has(name)) yield name
   }
 
   /** @internal */
   joined(name: string, entry: PresenceEntry, stay: Stay): void {
+    if (this.#isCounted && !this.#has(name)) this.#size++
     let entries = this.#listed.get(name)
     if (entries === undefined) this.#listed.set(name, (entries = new Map()))
     entries.set(entry as PresenceEntry<M>, stay)
@@ -129,10 +149,26 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   /** @internal */
   left(name: string, entry: PresenceEntry): void {
     const entries = this.#listed.get(name)
+    const wasCounted = this.#isCounted && entries?.get(entry as PresenceEntry<M>)?.isOver === false
     entries?.delete(entry as PresenceEntry<M>)
+    if (wasCounted && !this.#has(name)) this.#size--
     if (entries?.size === 0) this.#listed.delete(name)
     if (this.#listed.size === 0) this.#handles.review(this)
     this.#report('leave', name, entry)
+  }
+
+  get #isCounted(): boolean {
+    return this.#countedAtStay === this.#tracked.endedStays
+  }
+
+  #has(name: string): boolean {
+    for (const { isOver } of this.#listed.get(name)?.values() ?? []) if (!isOver) return true
+    return false
+  }
+
+  /** Copies the entries, because the `peer` of an own one is a getter, which would be printed without its value. */
+  *#printed(): IterableIterator<[string, PresenceEntry<M>[]]> {
+    for (const name of this.names()) yield [name, this.get(name).map(({ peer, meta }) => ({ peer, meta }))]
   }
 
   #report(event: 'join' | 'leave', name: string, entry: PresenceEntry): void {
@@ -180,6 +216,8 @@ interface PeerEntries extends Stay {
  * entries of a dead peer end all at once. They are reported in slices, and later changes of that peer wait for them.
  */
 export class Tracked {
+  /** How many stays have ended with entries. */
+  endedStays = 0
   readonly #parts: TrackedParts
   readonly #own: PeerEntries = { peer: '', isOver: false, entries: new Map() }
   /** The other live peers. */
@@ -289,7 +327,9 @@ export class Tracked {
     this.#live.delete(peer)
     stay.isOver = true
     stay.cancelReturn?.()
-    if (stay.entries.size > 0) this.#add(this.#leaveAll(stay), peer)
+    if (stay.entries.size === 0) return
+    this.endedStays++
+    this.#add(this.#leaveAll(stay), peer)
   }
 
   *#leaveAll(stay: PeerEntries): Steps {

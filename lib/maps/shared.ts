@@ -116,7 +116,7 @@ export class Shared implements PeerObserver {
 
   /** The presence lists with their numbers of names. */
   presenceSizes(): Iterable<Sized> {
-    return sizesOf([...this.#presences.kept.values()])
+    return Array.from(this.#presences.kept.values(), ({ name, storedSize }) => ({ name, size: storedSize }))
   }
 
   /** A presence list, if it has entries or listeners. */

@@ -1,4 +1,5 @@
 import t from 'tap'
+import { thresholds } from '../../lib/common/pure/thresholds.js'
 import type { Presence, Telepathine } from '../../lib/index.js'
 import { Simulation } from '../../simulation/index.js'
 import { World } from '../fixtures/world.js'
@@ -65,6 +66,35 @@ t.test('entries of a peer end with it, and return when it starts again', async (
   await world.run(3_000)
   t.strictSame(seen, [`+ben ${b.name} 2`, `+anna ${a.name} 1`, `-anna ${a.name} 1`, `+anna ${a.name} 1`])
   t.strictSame([...a.presence('users').list().keys()].toSorted(), ['anna', 'ben'])
+  await world.stop()
+})
+
+t.test('size counts the names of list(), also while the entries of a stopped peer are being removed', async (t) => {
+  const world = new World(3)
+  const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
+  const users = b.presence('users')
+  t.equal(users.size, 0)
+  // more than one slice removes
+  const count = thresholds.sliceSteps * 2 + 10
+  for (let i = 0; i < count; i++) a.presence('users').track(`u${i}`)
+  const [first, second] = [users.track('u0'), users.track('u0')]
+  await world.until(() => users.list().size === count)
+  t.equal(users.size, count)
+  const sizes: number[] = []
+  users.once('leave', () => {
+    sizes.push(users.size)
+    const end = users.track(`u${count - 1}`)
+    sizes.push(users.size)
+    end()
+    sizes.push(users.size)
+  })
+  await world.settle(a.stop())
+  await world.run(50)
+  t.strictSame([...sizes, users.size], [1, 2, 1, 1])
+  first()
+  t.equal(users.size, 1)
+  second()
+  t.equal(users.size, 0)
   await world.stop()
 })
 
