@@ -94,7 +94,9 @@ export function loadedDriver(): Driver | undefined {
   try {
     const load = createRequire(import.meta.url)
     // The name is computed, because a bundler would resolve a literal name and fail where `pg` is not installed.
-    return load.cache[load.resolve(['p', 'g'].join(''))]?.exports as Driver | undefined
+    const cached = load.cache[load.resolve(['p', 'g'].join(''))]
+    // While an `import` is under way, the cache already has the module, without its exports.
+    return cached?.loaded === true ? (cached.exports as Driver) : undefined
   } catch {
     return undefined
   }

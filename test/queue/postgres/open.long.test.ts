@@ -1,6 +1,7 @@
 import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
+import { pathToFileURL } from 'node:url'
 import { inspect } from 'node:util'
 import pg from 'pg'
 import t, { type Test } from 'tap'
@@ -88,6 +89,17 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     const flags = [...transpiled, '-r', `${folder}/once.cjs`, '--input-type=module', '-e', program, url]
     const { stdout } = spawnSync(process.execPath, flags, { cwd: top, env: childEnv(), encoding: 'utf8' })
     t.match(stdout, /thread failed: twice; each --require or --import file runs again/)
+  })
+
+  await t.test('a queue opens while the program is still importing pg', async (t) => {
+    // A chain of modules takes many turns to load, and `pg` runs only after the last one.
+    const chain = Array.from({ length: 300 }, (_, n) => [`${n}.mjs`, n < 299 ? `import './${n + 1}.mjs'` : ''] as const)
+    const application = `import '${import.meta.resolve('pg')}'; import './0.mjs'`
+    const folder = t.testdir({ ...Object.fromEntries(chain), 'application.mjs': application })
+    const program = ['test/queue/postgres/fixtures/importing.mjs', `${pathToFileURL(folder).href}/application.mjs`, url]
+    const options = { cwd: top, env: childEnv(), encoding: 'utf8' } as const
+    const { stdout, stderr } = spawnSync(process.execPath, [...transpiled, ...program], options)
+    t.equal(stdout, 'importing\nopened\n', stderr)
   })
 
   await t.test('a URL connects with the defaults of pg, also with those that a thread cannot copy', async (t) => {
