@@ -34,6 +34,7 @@ import { reportCancelledStart, reportUnshared } from './peer/health/unshared.js'
 import { PeerLifecycle, type LifecycleSteps, type Stoppable } from './peer/lifecycle.js'
 import type { Settings } from './peer/option-checks.js'
 import { PeerPort, type PeerActions } from './peer/port.js'
+import { withWorkerRemedy } from './peer/serving/cluster-workers.js'
 import { serveHTTP, type HTTPService } from './peer/serving/http.js'
 import { UserServer } from './peer/serving/user-server.js'
 import { Stamps } from './peer/stamps.js'
@@ -202,7 +203,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     if (http) this.#http = await serveHTTP(this.peerPort, { ...http, isLocal })
     this.#server?.take(this.peerPort, http?.path, this.#http)
     this.#name = await this.host.start(this.#port, signal).catch((error: unknown) => {
-      throw this.#server?.failed(error) ?? error
+      throw this.#server?.failed(error) ?? withWorkerRemedy(error)
     })
     const now = this.clock.now()
     for (const { name, data, expiresAt, forNewcomers } of this.earlyEvents.take(now)) {

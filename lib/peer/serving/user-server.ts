@@ -1,15 +1,14 @@
-import type { Cluster } from 'node:cluster'
 import type { Server as HTTPServer } from 'node:http'
 import type { Server as HTTPSServer } from 'node:https'
 import type { Http2SecureServer, Http2Session } from 'node:http2'
 import type { AddressInfo, Socket } from 'node:net'
 import { Server as TLSServer } from 'node:tls'
 import { TelepathineError } from '../../common/errors.js'
-import { codeOf } from '../../common/thrown.js'
 import type { PortServer } from '../../net/transport.js'
 import { FastifyApp } from './fastify.js'
 import type { HTTPService } from './http.js'
 import { Mount } from './mount.js'
+import { isPortTakenInWorker } from './cluster-workers.js'
 import { PortCloser } from './port-closer.js'
 import { ServerClients } from './server-clients.js'
 import { ServerRequests } from './server-requests.js'
@@ -116,8 +115,7 @@ export class UserServer implements PortServer {
   /** The port could not be opened. Returns the error for the user. */
   failed(error: unknown): unknown {
     this.closed()
-    const { isWorker } = process.getBuiltinModule('node:cluster') as unknown as Cluster
-    if (!isWorker || codeOf(error) !== 'EADDRINUSE') return error
+    if (!isPortTakenInWorker(error)) return error
     const rule = 'port must differ between the workers of node:cluster, because each of them is a peer'
     return new TelepathineError('ERR_OPTION', `${rule}: add cluster.worker.id to it`, { cause: error })
   }

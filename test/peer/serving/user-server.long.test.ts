@@ -101,9 +101,9 @@ t.test('a Socket.IO application becomes a peer by a few changed lines', (t) => {
 })
 
 t.test('workers of node:cluster with the same port are refused', async (t) => {
-  const resultsOf = async (mode: string): Promise<string[]> => {
+  const resultsOf = async (mode: string, kind = 'server'): Promise<string[]> => {
     const file = join(import.meta.dirname, '../fixtures/workers.js')
-    const args = [...transpiled, file, String(await freePorts(1)), mode]
+    const args = [...transpiled, file, String(await freePorts(1)), mode, kind]
     const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
     const [line] = (await once(createInterface(child.stdout), 'line')) as [string]
     await once(child, 'exit')
@@ -111,6 +111,10 @@ t.test('workers of node:cluster with the same port are refused', async (t) => {
   }
   t.match(await resultsOf('same'), [/^ERR_OPTION: port must differ .*: add cluster\.worker\.id to it$/, 'runs'])
   t.strictSame(await resultsOf('own'), ['runs', 'runs'])
+  t.match(await resultsOf('same', 'plain'), [
+    /^EADDRINUSE: bind EADDRINUSE \S+ \(workers of node:cluster .*: add cluster\.worker\.id to it, or use port 0\)$/,
+    'runs',
+  ])
 })
 
 /** Two peers of a cluster, each with a server. Ends them with the test. */
