@@ -27,7 +27,7 @@ import { addressLookup, familyOf, isLoopback, isUnspecified, parseHost } from '.
 import { type CertificateOptions, Certificates } from '../net/auth/certificates.js'
 import { trialHandshake } from '../net/auth/trial-handshake.js'
 import { Keyring } from '../net/auth/keyring.js'
-import { localAddresses } from '../net/address/local-addresses.js'
+import { interfaceAddresses, localAddresses } from '../net/address/local-addresses.js'
 import { sealBytes } from '../net/auth/seal.js'
 import type { Security, Transport } from '../net/transport.js'
 import type { Logger } from './health/problems.js'
@@ -121,7 +121,7 @@ export function checkOptions(given: TelepathineOptions = {}): Settings {
   if (security !== undefined && transport !== undefined && transport.renew === undefined) {
     throw new TelepathineError('ERR_OPTION', 'options network and tls are for sockets, not for the transport given')
   }
-  const defaultBind = (): string => (findsAddress ? address : bindFor(address))
+  const defaultBind = (): string => (findsAddress ? address : bindFor(address, transport === undefined))
   const host = bind === undefined ? defaultBind() : parseHost(checkText('option bind', bind))
   const settings: Settings = {
     gossip: Object.freeze({
@@ -421,7 +421,11 @@ function encodeMetadata(metadata: unknown): Uint8Array {
  * The default of `bind`: the address if this machine has it, otherwise all interfaces. A host name may resolve to IPv4
  * and IPv6, and a socket bound to `::` accepts both.
  */
-function bindFor(address: string): string {
+function bindFor(address: string, hasSockets: boolean): string {
   if (isLoopback(address) || localAddresses.all().includes(address)) return address
+  if (hasSockets && familyOf(address) !== 0 && interfaceAddresses() === undefined) {
+    const cause = 'this process cannot list the network interfaces, so the peer listens on all of them'
+    warnOnce('interfaces for bind', `${cause}: set bind, for example to ${address}`)
+  }
   return familyOf(address) === 4 ? '0.0.0.0' : '::'
 }

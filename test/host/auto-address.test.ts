@@ -6,6 +6,7 @@ import { type SeedFunction, Telepathine } from '../../lib/index.js'
 import { familyOf } from '../../lib/net/address/address.js'
 import type { Engine } from '../../lib/queue/engine.js'
 import { Queue } from '../../lib/queue/queue.js'
+import { withoutInterfaces } from '../fixtures/machine.js'
 import { certificatesOf } from '../fixtures/tls.js'
 import { until } from '../fixtures/until.js'
 import { World } from '../fixtures/world.js'
@@ -40,6 +41,15 @@ function search(given: string[] | SeedFunction, { own = bridged, bind = 'auto', 
   const result = found.catch((error: Error & { code: string }) => `${error.code}: ${error.message}`)
   return { world, seeds, stop, result: async () => (await world.run(31_000), result) }
 }
+
+t.test('without a list of interfaces, the address is the source of the route to a seed', async (t) => {
+  withoutInterfaces(t)
+  const seeds = new SeedAddresses({})
+  seeds.give([':9001'])
+  const { signal } = new AbortController()
+  const parts = { seeds, transport: {}, clock: new World().clock, bind: 'auto', port: 9_000, signal }
+  t.equal(await findOwnAddress(parts), '127.0.0.1')
+})
 
 t.test('the address is the local one that the seeds list, otherwise the source of a route to them', async (t) => {
   const cases: [string, string, ...Parameters<typeof search>][] = [

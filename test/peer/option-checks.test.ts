@@ -12,7 +12,9 @@ import { checkOptions } from '../../lib/peer/option-checks.js'
 import type { TelepathineOptions } from '../../lib/peer/options.js'
 import { stampBytes } from '../../lib/peer/stamps.js'
 import { decodeValue } from '../../lib/common/codec/values.js'
+import { withoutInterfaces } from '../fixtures/machine.js'
 import { certificatesOf } from '../fixtures/tls.js'
+import { warningsOf } from '../fixtures/warnings.js'
 
 const nothing = (): void => undefined
 /** A transport that knows no security. */
@@ -165,6 +167,20 @@ t.test('errors about keys and certificates do not contain them', async (t) => {
   }
   t.notMatch(inspect(checkOptions({ network: 'Tr0ub4dor&3 is long enough' }), { depth: 9 }), /Tr0ub/)
   t.notMatch(inspect(checkOptions({ tls: one }), { depth: 9, showHidden: true }), /PRIVATE/)
+})
+
+t.test('without a list of interfaces, the default of bind is all of them, with a warning', async (t) => {
+  withoutInterfaces(t)
+  const address = '203.0.113.9'
+  const warnings = await warningsOf(() => t.equal(checkOptions({ address }).bind, '0.0.0.0'))
+  t.match(warnings, [/cannot list .* listens on all of them: set bind, for example to 203\.0\.113\.9/])
+  const unaffected = [
+    {},
+    { address: 'peer.example' },
+    { address, bind: address },
+    { address, transport: someTransport },
+  ]
+  t.strictSame(await warningsOf(() => unaffected.map((options) => checkOptions(options as never))), [])
 })
 
 t.test('the default of bind is the address if this machine has it, otherwise all interfaces', async (t) => {

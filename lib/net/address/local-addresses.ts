@@ -1,18 +1,18 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { networkInterfaces } from 'node:os'
+import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
 import { type Address, familyOf, parseHost } from './address.js'
 
 /** What this machine knows about its own addresses. */
 export interface LocalAddresses {
-  /** The IP addresses of all interfaces, in canonical form. */
+  /** The IP addresses of all interfaces, in canonical form. None if the system refuses to list them. */
   all(): string[]
   /** The source address of the route to an IP address. Undefined without a route. */
   sourceOf(target: Address): Promise<string | undefined>
 }
 
 export const localAddresses: LocalAddresses = {
-  all: () => Object.values(networkInterfaces()).flatMap((entries = []) => entries.map(({ address }) => plain(address))),
+  all: () => interfaceAddresses()?.map(({ address }) => plain(address)) ?? [],
 
   async sourceOf({ host, port }) {
     const socket = createSocket(familyOf(host) === 6 ? 'udp6' : 'udp4')
@@ -27,6 +27,15 @@ export const localAddresses: LocalAddresses = {
       socket.close()
     }
   },
+}
+
+/** The addresses of all interfaces. Undefined if the system refuses the list, as systemd does without `AF_NETLINK`. */
+export function interfaceAddresses(): NetworkInterfaceInfo[] | undefined {
+  try {
+    return Object.values(networkInterfaces()).flatMap((entries = []) => entries)
+  } catch {
+    return undefined
+  }
 }
 
 /** Without the name of the interface, which a link-local address ends with. */

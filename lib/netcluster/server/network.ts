@@ -1,10 +1,11 @@
 import { randomUUID } from 'node:crypto'
-import { networkInterfaces } from 'node:os'
 import { aliveTimers } from '../../common/async/timers.js'
 import { within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { dropOldest } from '../../common/pure/bounded.js'
+import { warnOnce } from '../../common/warnings.js'
 import { formatAddress, parseAddress } from '../../net/address/address.js'
+import { interfaceAddresses } from '../../net/address/local-addresses.js'
 import { FrameDecoder } from '../../net/tcp/frame.js'
 import { Telepathine } from '../../index.js'
 import { portOf } from '../../peer/port.js'
@@ -286,8 +287,12 @@ function keyPart(name: string): string {
 
 /** The first IPv4 address of this machine in a network; undefined while it has none. */
 export function firstAddress(): string | undefined {
-  const all = Object.values(networkInterfaces()).flatMap((entries) => entries ?? [])
-  return all.find(({ family, internal }) => family === 'IPv4' && !internal)?.address
+  const all = interfaceAddresses()
+  if (all === undefined) {
+    const cause = 'this process cannot list the network interfaces, so the server listens on 127.0.0.1'
+    warnOnce('interfaces for listen', `${cause}: set listen to an address that other machines can reach`)
+  }
+  return all?.find(({ family, internal }) => family === 'IPv4' && !internal)?.address
 }
 
 function canonical(seed: string): string {

@@ -2,8 +2,10 @@ import t, { type Test } from 'tap'
 import type { NCConfig, NCServer } from '../../../lib/netcluster/index.js'
 import { Telepathine, TelepathineError } from '../../../lib/index.js'
 import { long } from '../../fixtures/long.js'
+import { withoutInterfaces } from '../../fixtures/machine.js'
 import { freePorts } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
+import { warningsOf } from '../../fixtures/warnings.js'
 import { type TestAgent, on, serve } from '../fixtures/channels.js'
 
 const channels = {
@@ -34,6 +36,15 @@ async function connected(from: TestAgent, to: TestAgent): Promise<void> {
   from.packets.length = 0
   to.packets.length = 0
 }
+
+t.test('without a list of interfaces, a server starts on loopback and warns', async (t) => {
+  withoutInterfaces(t)
+  const warnings = await warningsOf(async () => {
+    const server = await serve(t, channels, { connecttonet: true, port: await freePorts(1), addr: '239.255.44.54' })
+    t.match(server.address, /^127\.0\.0\.1:/)
+  })
+  t.match(warnings, [/cannot list .* listens on 127\.0\.0\.1: set listen/])
+})
 
 t.test('messages reach other servers once, by the rules of their channel, and never return', async (t) => {
   const one = await inNetwork(t)
