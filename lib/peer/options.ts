@@ -22,7 +22,7 @@ export interface TelepathineOptions {
   address?: string | undefined
   /**
    * Host to listen on. Default: `address` if this machine has it, otherwise all interfaces (NAT, containers, host
-   * names).
+   * names). If `localhost` is `::1` first, it stands for 127.0.0.1 too.
    */
   bind?: string | undefined
   /**

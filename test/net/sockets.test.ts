@@ -21,6 +21,7 @@ import { Relay } from '../fixtures/relay.js'
 import { localOptions, message, RecordingTransport } from './fixtures/recording-transport.js'
 import { until } from '../fixtures/until.js'
 import { long } from '../fixtures/long.js'
+import { withIPv6First } from '../fixtures/machine.js'
 
 await transportContract(() => new SocketTransport())
 
@@ -688,6 +689,48 @@ t.test('IPv6 works for datagrams and frames', async (t) => {
   a.transport.sendFrame(b.name, message('frame'))
   t.match(await b.until('datagram'), { from: a.name })
   t.match(await b.until('frame'), { from: a.name })
+})
+
+t.test('where localhost is ::1 first', async (t) => {
+  withIPv6First(t)
+  const localhost = { address: 'localhost', bind: 'localhost' }
+  const isRefused = (port: number, host: string) => t.rejects(once(connect(port, host), 'connect'), /ECONNREFUSED/)
+
+  for (const [name, security] of [['plain', () => ({})] as const, ['sealed', keyed.open] as const]) {
+    await t.test(`it exchanges ${name} datagrams and frames at both loopback addresses`, async (t) => {
+      const a = await openTransport(t, { ...localhost, ...security() })
+      for (const [host, written] of [['::1', '[::1]'] as const, ['127.0.0.1', '127.0.0.1'] as const]) {
+        const b = await openTransport(t, { address: host, bind: host, ...security() })
+        t.ok(await b.transport.reaches(`${written}:${a.port}`), `it listens at ${host}`)
+        b.transport.sendFrame(`${written}:${a.port}`, message('frame'))
+        b.transport.sendDatagram(`${written}:${a.port}`, message('datagram'))
+        a.transport.sendDatagram(b.name, message('answer'))
+        t.match(await a.until('frame', ({ from }) => from === b.name), { text: 'frame' })
+        t.match(await a.until('datagram', ({ from }) => from === b.name), { text: 'datagram' })
+        t.match(await b.until('datagram'), { text: 'answer', from: `${written}:${a.port}` })
+      }
+    })
+  }
+
+  await t.test('stopListening and close free the port at both addresses', async (t) => {
+    const [a, b] = [await openTransport(t, localhost), await openTransport(t, localhost)]
+    await a.transport.stopListening()
+    await b.transport.close(0)
+    for (const { port } of [a, b]) for (const host of ['::1', '127.0.0.1']) await isRefused(port, host)
+    await t.resolves(openTransport(t, { port: b.port }))
+  })
+
+  await t.test('it opens on ::1 alone if another program has the port at 127.0.0.1', async (t) => {
+    const other = await listening(t)
+    const a = await openTransport(t, { ...localhost, port: other.port })
+    t.ok(await a.transport.reaches(`[::1]:${a.port}`))
+    other.server.close()
+    await t.resolves(openTransport(t, { port: a.port }), 'it keeps no UDP socket at 127.0.0.1')
+  })
+
+  await t.test('the bind ::1 does not listen at 127.0.0.1', async (t) => {
+    await isRefused((await openTransport(t, { address: 'localhost', bind: '::1' })).port, '127.0.0.1')
+  })
 })
 
 t.test('a socket bound to :: also communicates over IPv4', async (t) => {
