@@ -8,7 +8,7 @@ import { delayMsMax } from './common/time/clock.js'
 import { coerceDuration, tolerateDuration, tolerateMoment } from './common/time/times.js'
 import type { StopReason } from './gossip/effects.js'
 import type { PeerView } from './gossip/views.js'
-import type { SeedFunction } from './host/seed-addresses.js'
+import { type SeedFunction, splitSeeds } from './host/seed-addresses.js'
 import type { Counter } from './maps/counter.js'
 import type { SharedMap, SharedMapOptions } from './maps/map.js'
 import type { Presence } from './maps/presence.js'
@@ -76,18 +76,24 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
    * @param port for both TCP and UDP, 0 to 65535, as a number or a string of digits; 0 takes any free port
    * @param seeds addresses of other peers: `host:port`, `:port` (127.0.0.1) or `[v6]:port`. The peer retries them
    * for as long as it runs, and ignores its own address. A host name stands for all of its addresses, and a
-   * {@link SeedFunction} for those that it returns.
+   * {@link SeedFunction} for those that it returns. One string may hold several addresses, with commas between
+   * them; an empty one holds none.
    * @throws TelepathineError `ERR_PORT`, `ERR_ADDRESS`, `ERR_OPTION`
    */
-  constructor(port: number | string, seeds: readonly string[] | SeedFunction = [], options: TelepathineOptions = {}) {
+  constructor(
+    port: number | string,
+    seeds: string | readonly string[] | SeedFunction = [],
+    options: TelepathineOptions = {},
+  ) {
     super()
     const portNumber = parsePort(port)
-    if (!Array.isArray(seeds) && typeof seeds !== 'function') {
-      throw refuse('seeds', seeds, 'an array of addresses, or a function that returns one', 'ERR_ADDRESS')
+    if (!Array.isArray(seeds) && typeof seeds !== 'string' && typeof seeds !== 'function') {
+      const rule = 'an array of addresses, a function that returns one, or a string with commas between them'
+      throw refuse('seeds', seeds, rule, 'ERR_ADDRESS')
     }
     const settings = checkOptions(options)
     this.#parts = new Assembly(this as Telepathine, this.announcer, portNumber, settings, options.metadata)
-    this.#parts.host.seeds.give(seeds)
+    this.#parts.host.seeds.give(typeof seeds === 'string' ? splitSeeds(seeds) : seeds)
     if (settings.emitValueOnHeartBeat) {
       let count = 0
       this.every(settings.gossip.heartbeatIntervalMs, () => {

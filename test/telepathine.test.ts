@@ -4,6 +4,8 @@ import { readFileSync } from 'node:fs'
 import { connect, createServer } from 'node:net'
 import t, { type Test } from 'tap'
 import { type SayOptions, Telepathine, TelepathineError, type TelepathineOptions } from '../lib/index.js'
+import { portOf } from '../lib/peer/port.js'
+import { withIPv6First } from './fixtures/machine.js'
 import { until } from './fixtures/until.js'
 import { MemoryTransport, World } from './fixtures/world.js'
 
@@ -34,9 +36,37 @@ t.test('the constructor refuses an invalid port, seed or option, and names it', 
   for (const seed of [':', '127.0.0.1:', 'nonsense', '1.2.3.4:99999', '', 5]) {
     t.throws(() => new Telepathine(0, [seed as string]), { code: 'ERR_ADDRESS' }, String(seed))
   }
-  t.throws(() => new Telepathine(0, ':9000' as unknown as string[]), { code: 'ERR_ADDRESS', message: /got ":9000"/ })
+  for (const seeds of [9_000, null, { address: '10.0.0.1' }]) {
+    t.throws(() => new Telepathine(0, seeds as never), { code: 'ERR_ADDRESS', message: /^seeds must be an array/ })
+  }
   t.throws(() => new Telepathine(0, [], { gossip: 1 } as TelepathineOptions), { code: 'ERR_OPTION', message: /gossip/ })
   t.throws(() => new Telepathine(0, ['127.0.0.1:']), TelepathineError)
+})
+
+t.test('seeds may be one string, with commas between several', async (t) => {
+  const world = new World()
+  const seedsOf = async (seeds: string | undefined): Promise<readonly string[]> => {
+    const peer = world.peer(0, seeds).start()
+    await world.settle(peer.ready())
+    return portOf(peer).state.seeds()
+  }
+  t.strictSame(await seedsOf(':9000'), ['127.0.0.1:9000'])
+  t.strictSame(await seedsOf('a.example:1, [::1]:2,:3,\r\n'), ['a.example:1', '[::1]:2', '127.0.0.1:3'])
+  for (const none of ['', ' ', ',', undefined]) t.strictSame(await seedsOf(none), [])
+  await world.stop()
+  for (const seed of ['9001', 'a:1 b:2', 'a:1;b:2']) {
+    const message = `address must be host:port, :port or [v6]:port with a port from 1 to 65535, got "${seed}"`
+    t.throws(() => new Telepathine(0, `:9000,${seed}`), { code: 'ERR_ADDRESS', message })
+  }
+})
+
+t.test('a peer with the address localhost meets one with the seed :port, where localhost is ::1 first', async (t) => {
+  withIPv6First(t)
+  const a = await peerOn(t, 0, [], { address: 'localhost' }).start().ready()
+  const b = await peerOn(t, 0, [`:${a.port}`])
+    .start()
+    .joined()
+  t.strictSame(b.livePeers(), [a.name])
 })
 
 t.test('a peer has a name before and after its start', async (t) => {

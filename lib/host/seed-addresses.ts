@@ -125,3 +125,8 @@ export function parseSeed(seed: unknown): string {
   const { host, port } = parseAddress(typeof seed === 'string' ? seed.trim() : seed, 1)
   return formatAddress(host, port)
 }
+
+/** The seeds in a string with commas, as an environment variable has them. Empty items are left out. */
+export function splitSeeds(text: string): string[] {
+  return text.split(',').filter((seed) => seed.trim() !== '')
+}
