@@ -137,6 +137,41 @@ t.test('docs/http.md lists all routes', async (t) => {
   }
 })
 
+/** The lines of a page's shell blocks. */
+function commandsOf(path: string): string[] {
+  return readPage(path).blocks.flatMap(({ language, code }) => (language === 'sh' ? code.trimEnd().split('\n') : []))
+}
+
+/** Interactive zsh has no comments, fails on a pattern that matches no file, and expands `!` and a leading `=`. */
+function tripsZsh(command: string): boolean {
+  const bare = command.replaceAll(/'[^']*'|"[^"!]*"/g, "''")
+  // A star in a path below the home folder is meant as a pattern.
+  return /[?*[!]|(^|\s)[#=]/.test(bare.replaceAll(/~\/[\w./*-]+/g, ''))
+}
+
+t.test('each command can be pasted into interactive zsh', async (t) => {
+  const pages = ['README.md', ...guides, ...others.filter((path) => path !== 'CONTRIBUTING.md')]
+  const commands = pages.flatMap(commandsOf)
+  t.ok(commands.length > 100)
+  t.strictSame(commands.filter(tripsZsh), [])
+  for (const sample of ['node a.js 1  # until Ctrl-C', '# first', 'curl a/b?c=d', 'hear order:*', 'echo "hi!x"'])
+    t.ok(tripsZsh(sample), `catches ${sample}`)
+})
+
+t.test('each command of README.md is only plain words and &&, so cmd.exe reads it as a Unix shell does', async (t) => {
+  const isPlain = (command: string): boolean =>
+    command.split(' && ').every((part) => /^(npm|npx|node)( [\w.:/=-]+)+$/.test(part))
+  const inline = captured(readPage('README.md').text, /`((?:npm|npx|node) [^`]+)`/g)
+  const commands = [...commandsOf('README.md'), ...inline]
+  t.ok(commands.length >= 8)
+  t.strictSame(
+    commands.filter((command) => !isPlain(command)),
+    [],
+  )
+  for (const sample of ['(cd a && npm pack)', 'PORT=1 node a.js', "node a.js 'b c'", 'node a.js $PORT', 'node a.js &'])
+    t.notOk(isPlain(sample), `catches ${sample}`)
+})
+
 t.test('each block that does not run gives the reason', async (t) => {
   const silent = [...guides, ...others].flatMap((path) => {
     return readPage(path).blocks.filter(({ info }) => info !== '' && !/^(not run: |needs )\S+/.test(info))

@@ -16,7 +16,7 @@ const git = async (...args: string[]): Promise<string> => (await run('git', args
 t.setTimeout(fileMs)
 
 t.test('README.md leads from an empty folder to peers that share a key, an event, a map and a call', async (t) => {
-  const [, core, installation, program, start] = readPage('README.md').blocks.filter(
+  const [, core, packing, installation, program, worker, caller] = readPage('README.md').blocks.filter(
     ({ language }) => language !== 'text',
   )
   const parent = await mkdtemp(join(tmpdir(), 'telepathine-readme-'))
@@ -34,12 +34,14 @@ t.test('README.md leads from an empty folder to peers that share a key, an event
     npm_config_prefer_offline: 'true',
     npm_config_audit: 'false',
   }
+  await run('bash', ['-euc', packing!.code], { cwd: join(parent, 'telepathine'), env })
   await run('bash', ['-euc', installation!.code], { cwd: project, env })
 
   process.env['TELEPATHINE_INSTALLED'] = project
   const newcomer = await Newcomer.create(t)
-  t.ok(core!.prints && start!.prints, 'both programs have an expected output')
+  t.ok(core!.prints && caller!.prints, 'both programs have an expected output')
   await newcomer.follow(core!)
   await newcomer.follow(program!)
-  await newcomer.follow(start!)
+  await newcomer.follow(worker!)
+  await newcomer.follow(caller!)
 })
