@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import t, { type Test } from 'tap'
-import { openBrowser } from '../dashboard/fixtures/browser.js'
+import { browserOfFile } from '../dashboard/fixtures/browser.js'
 import { freePorts, Script, scriptFile, sourceOf } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
@@ -17,8 +17,7 @@ const io = new Server(server, { adapter: createAdapter(peer) })`,
   'server.listen(port)': '',
 }
 
-const browser = await openBrowser()
-t.teardown(() => browser.close())
+const browser = await browserOfFile()
 
 /** Starts two processes of the chat, and opens the page of each. */
 async function openChats(t: Test, code: string): Promise<[Page, Page]> {

@@ -1,7 +1,7 @@
 /** Tests examples/notes in a browser. */
 import type { Page } from 'playwright-core'
 import t, { type Test } from 'tap'
-import { openBrowser } from '../dashboard/fixtures/browser.js'
+import { browserOfFile } from '../dashboard/fixtures/browser.js'
 import { fileMs } from '../fixtures/limits.js'
 import { Newcomer, type Running } from '../fixtures/newcomer.js'
 import { freePorts } from '../fixtures/script.js'
@@ -9,8 +9,7 @@ import { until } from '../fixtures/until.js'
 import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
 
 t.setTimeout(fileMs)
-const browser = await openBrowser()
-t.teardown(() => browser.close())
+const browser = await browserOfFile()
 const newcomer = await Newcomer.create(t)
 await newcomer.bring('examples')
 for (const name of ['express', 'express-session', 'express-rate-limit', 'socket.io']) await newcomer.link(name)

@@ -2,7 +2,7 @@
 import type { Page } from 'playwright-core'
 import { io } from 'socket.io-client'
 import t from 'tap'
-import { openBrowser } from '../dashboard/fixtures/browser.js'
+import { browserOfFile } from '../dashboard/fixtures/browser.js'
 import { fileMs } from '../fixtures/limits.js'
 import { Newcomer, type Running } from '../fixtures/newcomer.js'
 import { RawClient } from '../fixtures/raw-client.js'
@@ -10,8 +10,7 @@ import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
 t.setTimeout(fileMs)
-const browser = await openBrowser()
-t.teardown(() => browser.close())
+const browser = await browserOfFile()
 const newcomer = await Newcomer.create(t)
 await newcomer.bring('examples')
 await newcomer.link('socket.io')

@@ -4,7 +4,7 @@ import { Server } from 'node:net'
 import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../lib/index.js'
-import { buildPage, complaints, openBrowser } from '../dashboard/fixtures/browser.js'
+import { buildPage, complaints, openBrowser, withoutChromium } from '../dashboard/fixtures/browser.js'
 import { guideConfig, runProxy, without } from '../fixtures/proxy.js'
 import { freePorts } from '../fixtures/script.js'
 
@@ -51,7 +51,7 @@ const programs = [
   ['haproxy', '/'],
 ] as const
 
-t.test('through the proxies of the guide', async (t) => {
+t.test('through the proxies of the guide', withoutChromium, async (t) => {
   await buildPage()
   const browser = await openBrowser([`--host-resolver-rules=MAP ${host} 127.0.0.1`])
   t.teardown(() => browser.close())

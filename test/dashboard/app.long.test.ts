@@ -14,12 +14,11 @@ import { Script, top } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { ask, served } from '../http/fixtures/ask.js'
 import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
-import { buildPage, complaints, openBrowser } from './fixtures/browser.js'
+import { buildPage, complaints, browserOfFile } from './fixtures/browser.js'
 import { Stage } from './fixtures/stage.js'
 
 await buildPage()
-const browser = await openBrowser()
-t.teardown(() => browser.close())
+const browser = await browserOfFile()
 
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 
