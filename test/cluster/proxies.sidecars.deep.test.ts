@@ -13,7 +13,9 @@ t.setTimeout(fileMs)
 const count = 5
 const indexes = Array.from({ length: count }, (_, i) => i)
 
-await t.test('peers behind sidecars', without('haproxy'), async (t) => {
+const needs = process.platform === 'darwin' ? { skip: 'LEFT OUT: macOS has no 127.0.0.2' } : without('haproxy')
+
+await t.test('peers behind sidecars', needs, async (t) => {
   const base = await freePorts(count * (count + 1))
   const nameOf = (i: number) => `127.0.0.1:${base + i}`
   const exitOf = (from: number, to: number) => `127.0.0.1:${base + count * (from + 1) + to}`

@@ -13,7 +13,7 @@ import { SocketTransport } from '../../lib/net/sockets.js'
 import { stampBytes, Stamps } from '../../lib/peer/stamps.js'
 import { encodeValue } from '../../lib/common/codec/values.js'
 import { fileMs } from '../fixtures/limits.js'
-import { certificatesOf } from '../fixtures/tls.js'
+import { certificatesOf, oneLoopback } from '../fixtures/tls.js'
 import { until } from '../fixtures/until.js'
 import { Home } from '../gossip/fixtures/members.js'
 import { RecordingTransport } from '../net/fixtures/recording-transport.js'
@@ -23,7 +23,7 @@ t.setTimeout(fileMs)
 const cluster = 'telepathine'
 
 async function peerOn(t: Test, seeds: string[], options: TelepathineOptions): Promise<Telepathine> {
-  const peer = new Telepathine(0, seeds, { preset: 'local', ...options })
+  const peer = new Telepathine(0, seeds, { preset: 'local', ...oneLoopback, ...options })
   t.teardown(() => peer.stop())
   return peer.start().ready()
 }
@@ -60,7 +60,7 @@ for (const secured of [false, true]) {
   t.test(claim, async (t) => {
     const tls = secured ? { tls: certificatesOf('one') } : {}
     const owner = await peerOn(t, [], tls)
-    const reader = new Telepathine(0, [owner.name], { preset: 'local', ...tls })
+    const reader = new Telepathine(0, [owner.name], { preset: 'local', ...oneLoopback, ...tls })
     t.teardown(() => reader.stop())
     let incarnation = 0
     const reasons: string[] = []
@@ -74,7 +74,7 @@ for (const secured of [false, true]) {
     const address = '127.0.0.2'
     const hostile = new RecordingTransport(new SocketTransport())
     t.teardown(() => hostile.transport.close())
-    await hostile.open({ address, bind: address, cluster, security: certificates, udp: !secured })
+    await hostile.open({ address, cluster, security: certificates, udp: !secured })
     hostile.transport.sendFrame(reader.name, [forged(hostile.name, owner.name, incarnation, certificates)])
     await until(() => reasons.length > 0 || reader.getRemote(owner.name, 'colour') === 'red')
     t.equal(reader.getRemote(owner.name, 'colour'), secured ? 'green' : 'red')

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import t, { type Test } from 'tap'
 import { FileOutput, FileInput, type FileInputOptions, type SharedFile } from '../../lib/files/index.js'
+import { publicTmpdir } from '../fixtures/temporary.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf, swap } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
@@ -125,7 +126,7 @@ t.test(
 )
 
 t.test('reports unreadable files and folders', { skip: process.getuid?.() !== 0 }, async (t) => {
-  const folder = await emptyFolder(t)
+  const folder = await emptyFolder(t, publicTmpdir())
   await chmod(folder, 0o755)
   await writeFile(join(folder, 'secret'), 'x', { mode: 0o000 })
   await mkdir(join(folder, 'closed'), { mode: 0o000 })

@@ -3,12 +3,13 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { Presence } from '../../lib/files/presence.js'
 import { Tree } from '../../lib/files/tree.js'
+import { publicTmpdir } from '../fixtures/temporary.js'
 import { emptyFolder } from './fixtures/disk.js'
 
 const skip = process.platform === 'win32'
 
 async function scene(t: Test) {
-  const home = await emptyFolder(t)
+  const home = await emptyFolder(t, publicTmpdir())
   const run = (command: string) => execSync(command, { cwd: home })
   run('chmod 755 . && mkdir -p in/sub && touch in/top in/sub/x')
   const handlers = { noticed() {}, renamed() {}, failed() {} }

@@ -1,5 +1,5 @@
-import { symlink } from 'node:fs/promises'
-import { join } from 'node:path'
+import { realpath, symlink } from 'node:fs/promises'
+import { join, relative } from 'node:path'
 import t from 'tap'
 import { checkAppName, findApp } from '../../../lib/apps/bundle/spec.js'
 import { tempFolder } from '../fixtures/archive.js'
@@ -15,12 +15,12 @@ t.test('finds a worker in an app folder', async (t) => {
 t.test('finds a worker without its file extension', async (t) => {
   const folder = await tempFolder(t)
   await writeFiles(folder, { 'a.js': '', 'b.mjs': '', 'c.cjs': '', 'd/index.js': '', a: '' })
-  const file = async (name: string) => (await findApp(`x/${name}`, folder)).file.slice(folder.length + 1)
+  const file = async (name: string) => relative(await realpath(folder), (await findApp(`x/${name}`, folder)).file)
   t.equal(await file('a'), 'a')
   t.equal(await file('a.js'), 'a.js')
   t.equal(await file('b'), 'b.mjs')
   t.equal(await file('c'), 'c.cjs')
-  t.equal(await file('d'), 'd/index.js')
+  t.equal(await file('d'), join('d', 'index.js'))
   await t.rejects(findApp('x/e', folder), { code: 'ERR_KEY', message: /must contain e, e\.js, \.cjs or \.mjs/ })
   await t.rejects(findApp('x/a', join(folder, 'nothing')), { code: 'ERR_KEY' })
 })

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs'
-import { readFile, readdir, readlink, stat } from 'node:fs/promises'
-import { join } from 'node:path'
+import { readFile, readdir, readlink, realpath, stat } from 'node:fs/promises'
+import { basename, dirname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import t from 'tap'
 import { unpack } from '../../../lib/apps/bundle/unpack.js'
@@ -78,8 +78,9 @@ t.test(
     const targets = await Promise.all(
       (await readdir('/proc/self/fd')).map((fd) => readlink(`/proc/self/fd/${fd}`).catch(() => '')),
     )
+    const real = join(await realpath(dirname(to)), basename(to))
     t.strictSame(
-      targets.filter((target) => target.startsWith(to)),
+      targets.filter((target) => target.startsWith(real)),
       [],
     )
   },

@@ -61,7 +61,7 @@ function logging(lines: string[]): TelepathineOptions {
   return { logger: { warn: (line) => lines.push(line), info: () => undefined } }
 }
 
-const container = { address: '127.0.0.1', bind: '127.0.0.2' }
+const container = { address: '127.0.0.1', bind: '::1' }
 
 t.test('a host leaves the lease of a running namesake alone, reports it, and takes over when that stops', async (t) => {
   const queue = await openQueue('memory:')

@@ -25,7 +25,7 @@ async function sessionOf(t: Test): Promise<Buffer> {
   const server = createTLSServer(certificatesOf('one')).listen(0, '127.0.0.1')
   t.teardown(() => server.close())
   await once(server, 'listening')
-  const client = connect({ port: (server.address() as AddressInfo).port, rejectUnauthorized: false })
+  const client = connect({ port: (server.address() as AddressInfo).port, host: '127.0.0.1', rejectUnauthorized: false })
   const [session] = (await once(client, 'session')) as [Buffer]
   client.destroy()
   return session

@@ -21,7 +21,7 @@ t.test('without a logger, a peer that meets no other warns once, with its seeds 
   await once(web, 'listening')
   const { port } = web.address() as AddressInfo
   // The web server holds the port on another address only.
-  const closed = `127.0.0.2:${port}`
+  const closed = `[::1]:${port}`
   const expected: string[] = []
   const expect = ({ name }: Telepathine, failures: string) =>
     expected.push(`${name} has met no other peer for 10 s, and keeps trying its seeds: ${failures}`)
