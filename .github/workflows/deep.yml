@@ -55,3 +55,33 @@ jobs:
           name: test-output-${{ matrix.part }}
           path: .tap/logs
           include-hidden-files: true
+
+  readme:
+    name: the README's commands on ${{ matrix.os }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - os: macos-15
+            shell: zsh -e {0}
+          - os: windows-2025
+            shell: cmd
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 45
+    defaults:
+      run:
+        shell: ${{ matrix.shell }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24.16.0
+      - run: npm install && npm start
+      - if: ${{ !cancelled() }}
+        run: npm install && npm test
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-output-${{ matrix.os }}
+          path: .tap/logs
+          include-hidden-files: true

@@ -12,7 +12,7 @@ t.test('a source touches the parts of its row and of its own tests', async (t) =
 t.test('a test touches the parts that run it', async (t) => {
   t.strictSame(partsOf(['test/queue/amqp/keys.long.test.ts']), ['brokers-engines', 'newer'])
   t.strictSame(partsOf(['test/cluster/upgrade.long.test.ts']), ['nodes-20', 'releases-real'])
-  t.strictSame(partsOf(['test/files/sync.test.ts']), ['archive', 'cases', 'nodes', 'releases-real'])
+  t.strictSame(partsOf(['test/files/sync.test.ts']), ['archive', 'cases', 'laptop', 'nodes', 'releases-real'])
 })
 
 t.test('a file with unknown users touches all parts', async (t) => {

@@ -2,9 +2,9 @@
 import { text } from 'node:stream/consumers'
 import { hasLongCases, releaseSuiteOf, suiteOf, testFiles } from './suites.js'
 
-const packaging = 'archive guides bundlers projects runtimes'
+const packaging = 'archive laptop guides bundlers projects runtimes'
 const protocol = 'long seeds search simulation cost fuzz releases upgrade network'
-const sockets = `${protocol} nodes runtimes programs guides-package`
+const sockets = `${protocol} nodes laptop runtimes programs guides-package`
 const durable = 'long search simulation cost fuzz brokers newer postgres redis releases upgrade network'
 const layer = 'long-others programs guides-package runtimes'
 
@@ -39,8 +39,8 @@ export const partsByPath: Readonly<Record<string, string>> = {
   'bench/': 'cost',
   'docs/api/': '',
   // Tests run the programs of the guides behind proxies, in the browser and with each driver.
-  'docs/': 'guides-package programs-examples network browser postgres-engine long-others projects',
-  'README.md': 'long-others guides programs bundlers archive',
+  'docs/': 'guides-package programs-examples network browser postgres-engine long-others projects laptop',
+  'README.md': 'long-others guides programs bundlers archive laptop',
   'CONTRIBUTING.md': 'guides-package',
   'SECURITY.md': 'guides-package',
   'ALGORITHM.md': '',
@@ -57,7 +57,7 @@ export const repeats: Readonly<Record<string, string>> = {
   'test/queue/jetstream/': 'newer',
   'test/queue/engine.': 'newer',
   'test/gossip/joining/leaving.': 'nodes',
-  'test/docs.': 'guides-package bundlers',
+  'test/docs.': 'guides-package bundlers laptop',
 }
 
 /** Names for `.ci/deep`, or `all`. */
@@ -82,7 +82,7 @@ function suitesOf(file: string): string[] {
 
 function repeatsOf(file: string): string[] {
   const suite = suiteOf(file)
-  if (suite === 'quick') return ['nodes', 'archive']
+  if (suite === 'quick') return ['nodes', 'archive', 'laptop']
   const listed = Object.entries(repeats).flatMap(([start, parts]) => (file.startsWith(start) ? parts.split(' ') : []))
   return suite === 'gate' ? ['nodes-20', ...listed] : listed
 }
