@@ -39,7 +39,7 @@ class SubpathRouter extends ModuleRouter {
   #nameAnchors(parent: Reflection, prefix: string, url: string, used: Set<string>): void {
     parent.traverse((child) => {
       const isNamed = !child.kindOf(ReflectionKind.SomeSignature | ReflectionKind.TypeLiteral)
-      let anchor = isNamed ? [prefix, ...(child.name.toLowerCase().match(/\w+/g) ?? [])].join('-') : prefix
+      let anchor = isNamed ? anchorBelow(prefix, child.name) : prefix
       if (isNamed && this.anchors.has(child) && !child.isTypeParameter()) {
         // names can differ in case alone, as `pubsub` and `PubSub` do
         while (used.has(anchor)) anchor += '_'
@@ -55,13 +55,23 @@ class SubpathRouter extends ModuleRouter {
   }
 }
 
-/** Gives each subpath a page with its import path as the title, and with lists of its names and methods. */
-export function layOutPages(app: Application): void {
+/** The anchor of a name, from that of its parent. */
+export function anchorBelow(parent: string, name: string): string {
+  return [parent, ...(name.toLowerCase().match(/\w+/g) ?? [])].join('-')
+}
+
+/** Names each module by its import path. */
+export function nameModules(app: Application): void {
   app.converter.on(Converter.EVENT_CREATE_DECLARATION, (_, reflection) => {
     if (!reflection.kindOf(ReflectionKind.Module)) return
     const subpath = subpaths.find(({ source }) => source.replace(/(\/index)?\.ts$/, '') === reflection.name)
     if (subpath !== undefined) reflection.name = subpath.importPath
   })
+}
+
+/** Gives each subpath a page with its import path as the title, and with lists of its names and methods. */
+export function layOutPages(app: Application): void {
+  nameModules(app)
   app.renderer.defineRouter('subpath', SubpathRouter)
   app.options.setValue('router', 'subpath')
 

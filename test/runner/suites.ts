@@ -51,7 +51,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   ],
   'simulation-seeds': ['test/simulation/search/', 'test/simulation/'],
   network: ['test/cluster/namespaces.', 'test/cluster/proxies.', 'test/socketio/recovery/recovery.deep.'],
-  browser: ['test/dashboard/', 'test/cluster/chat.'],
+  browser: ['test/build/site/', 'test/dashboard/', 'test/cluster/chat.'],
   'programs-examples': ['test/docs.', 'test/examples.', 'test/cluster/apps.'],
   'programs-commands': ['test/cli/'],
   'guides-install': ['test/readme.'],

@@ -1,0 +1,177 @@
+/** `npm run site`: writes the guides and the API reference to site/, as one website. It fails at a warning. */
+import { cpSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { join, posix } from 'node:path'
+import {
+  Application,
+  DefaultTheme,
+  DocumentReflection,
+  IndexEvent,
+  KindRouter,
+  type NavigationElement,
+  PageEvent,
+  type ProjectReflection,
+  Reflection,
+  ReflectionKind,
+  RendererEvent,
+  Slugger,
+} from 'typedoc'
+import { anchorBelow, nameModules } from '../api-pages.js'
+import { subpaths } from '../subpaths.js'
+import { groupsOf, home, isApi, isImage, isLibrary, type Link, readPages, replaceLinks, sectionsOf } from './pages.js'
+
+const folder = 'site'
+const mermaid = 'assets/mermaid.js'
+/** typedoc passes the search field's value to lunr, which takes `:`, `^` and `~` for syntax and throws at `peer:stop`. */
+const literalSearch = String.raw`<script>{
+  const { get, set } = Object.getOwnPropertyDescriptor(HTMLInputElement.prototype, 'value')
+  const input = document.getElementById('tsd-search-input')
+  Object.defineProperty(input, 'value', { set, get: () => get.call(input).replace(/[:^~]/g, '\\$&') })
+}</script>`
+const pages = readPages()
+const documents = new Map<string, DocumentReflection>()
+/** The addresses of the documents and of their sections. */
+const urls = new Map<Reflection, string>()
+const images = new Set<string>()
+
+/** Gives a page the path of its file, so that `docs/start.md#install` becomes `docs/start.html#install`. */
+class SiteRouter extends KindRouter {
+  protected override getIdealBaseName(reflection: Reflection): string {
+    return urls.get(reflection)?.replace(/\.html$/, '') ?? super.getIdealBaseName(reflection)
+  }
+
+  override getFullUrl(target: Reflection): string {
+    return urls.get(target) ?? super.getFullUrl(target)
+  }
+}
+
+class SiteTheme extends DefaultTheme {
+  override buildNavigation(): NavigationElement[] {
+    const modules = super.buildNavigation(project).filter(({ kind }) => kind === ReflectionKind.Module)
+    const entryOf = ({ text, path }: Link): NavigationElement => {
+      const url = urlOf(path)
+      if (isApi(path)) return { text, path: url, children: modules }
+      return { text: path.endsWith('.md') ? shortened(pages.get(path)!.title) : text, path: url }
+    }
+    return groupsOf(pages.get(home)!.markdown).map(([text, links]) => ({ text, children: links.map(entryOf) }))
+  }
+}
+
+const app = await Application.bootstrapWithPlugins({
+  entryPoints: subpaths.map(({ source }) => source),
+  name: 'telepathine',
+  theme: 'site',
+  router: 'site',
+  customCss: join(import.meta.dirname, 'style.css'),
+  headings: { readme: false, document: false },
+  hideGenerator: true,
+  includeHierarchySummary: false,
+  visibilityFilters: {},
+  navigation: { includeFolders: false },
+  searchInDocuments: true,
+  highlightLanguages: ['js', 'ts', 'sh', 'json', 'jsonc', 'yaml', 'html', 'nginx', 'ini', 'sql', 'bat'],
+  ignoredHighlightLanguages: ['hex', 'haproxy'],
+  markdownItOptions: { html: true, linkify: false },
+  markdownItLoader: (parser) => {
+    const { rules } = parser.renderer
+    const fence = rules['fence']!
+    rules['fence'] = (tokens, i, ...rest) => {
+      const { info, content } = tokens[i]!
+      if (info !== 'mermaid') return fence(tokens, i, ...rest)
+      return `<div class="mermaid">${parser.utils.escapeHtml(content)}</div>`
+    }
+  },
+})
+nameModules(app)
+app.renderer.defineRouter('site', SiteRouter)
+app.renderer.defineTheme('site', SiteTheme)
+app.renderer.on(RendererEvent.BEGIN, fillDocuments)
+app.renderer.on(IndexEvent.PREPARE_INDEX, indexSections)
+app.renderer.on(PageEvent.END, addScripts)
+
+const project = (await app.convert()) ?? process.exit(1)
+addDocuments(project)
+await app.generateDocs(project, folder)
+for (const path of images) cpSync(path, join(folder, path))
+cpSync(createRequire(import.meta.url).resolve('@mermaid-js/tiny'), join(folder, mermaid))
+if (app.logger.hasErrors() || app.logger.hasWarnings()) process.exitCode = 1
+else console.log(`Open ${folder}/index.html in a browser.`)
+
+function addDocuments(parent: ProjectReflection): void {
+  // Only a project with a readme gets index.html for it.
+  parent.readme = [{ kind: 'text', text: '' }]
+  for (const [path, { title }] of pages) {
+    if (path === home) continue
+    const document = new DocumentReflection(title, parent, [], {})
+    parent.addChild(document)
+    documents.set(path, document)
+    urls.set(document, urlOf(path))
+  }
+}
+
+/** The links can be written only once the router has given the API its addresses. */
+function fillDocuments(): void {
+  for (const [path, { markdown }] of pages) {
+    const text = replaceLinks(path, markdown, (link) => {
+      if (isLibrary(link.path)) return link.text
+      if (isImage(link.path)) images.add(link.path)
+      return `[${link.text}](${posix.relative(posix.dirname(path), urlOf(link.path, link.anchor))})`
+    })
+    if (path === home) project.readme = [{ kind: 'text', text }]
+    else documents.get(path)!.content = [{ kind: 'text', text }]
+  }
+}
+
+function urlOf(path: string, anchor?: string): string {
+  if (isImage(path)) return path
+  if (isApi(path)) return app.renderer.router!.getFullUrl(apiTarget(path, anchor))
+  const page = path === home ? 'index' : path.replace(/\.md$/, '')
+  return anchor === undefined ? `${page}.html` : `${page}.html#${anchor}`
+}
+
+/** What a link to a page of docs/api names, such as `work.md#api-dispatcher-stop`. */
+function apiTarget(path: string, anchor = 'api'): Reflection {
+  const name = posix.basename(path, '.md')
+  if (name === 'README') return project
+  const modules = project.getChildrenByKind(ReflectionKind.Module).filter((each) => posix.basename(each.name) === name)
+  const targets = modules.map((module) => ({ at: 'api', target: module }))
+  for (const { at, target } of targets) {
+    if (at === anchor) return target
+    targets.push(...(target.children ?? []).map((child) => ({ at: anchorBelow(at, child.name), target: child })))
+  }
+  throw new Error(`the API has no ${path}#${anchor}`)
+}
+
+/** Makes each section of a guide a result of its own, so that a search leads to the place and not just the page. */
+function indexSections(event: IndexEvent): void {
+  const names = event.searchResults.filter((each) => !each.isDocument())
+  const sections = [...pages].flatMap(([path, { title, markdown }]) => {
+    if (!path.endsWith('.md')) return []
+    const slugger = new Slugger(app.options.getValue('sluggerConfiguration'))
+    return sectionsOf(markdown).map(({ heading, text }, i) => {
+      const name = i === 0 ? title : `${heading} – ${shortened(title)}`
+      const section = new DocumentReflection(name, project, [{ kind: 'text', text }], {})
+      const anchor = slugger.slug(heading)
+      urls.set(section, urlOf(path, i === 0 ? undefined : anchor))
+      // Guides rank above the names of the API, and a whole page above a section.
+      section.relevanceBoost = (path.startsWith('docs/') ? 2 : 1) * (i === 0 ? 2 : 1)
+      return { section, fields: { name: heading } }
+    })
+  })
+  event.searchResults = [...sections.map(({ section }) => section), ...names]
+  event.searchFields = event.searchResults.map((_, i) => sections[i]?.fields ?? {})
+}
+
+/** A title without the part behind its colon. */
+function shortened(title: string): string {
+  return title.replace(/: .*/, '')
+}
+
+function addScripts(page: PageEvent): void {
+  const { contents = '', url } = page
+  // Mermaid has 2.5 MB, so only pages with a diagram load it. It can measure text only while the page is shown.
+  const diagrams = `<script defer src="${posix.relative(posix.dirname(url), mermaid)}"></script>
+<script>document.body.style.display = ''</script>`
+  const scripts = contents.includes('<div class="mermaid">') ? literalSearch + diagrams : literalSearch
+  page.contents = contents.replace('</body>', () => `${scripts}</body>`)
+}
