@@ -53,9 +53,9 @@ export async function readUnacknowledged(): Promise<(socket: Socket) => Unacknow
 
 /**
  * `closed`: the remote end has acknowledged all bytes, and has ended its stream. A process that ends with unread bytes
- * leaves the connection `broken`.
+ * leaves the connection `broken`. An open connection is `loaded` while this end has unacknowledged or unread bytes.
  */
-type TcpState = 'open' | 'closed' | 'broken'
+export type TcpState = 'empty' | 'loaded' | 'closed' | 'broken'
 
 /** Reads the state of all connections without the event loop. Undefined if the system lists none, as outside Linux. */
 export function readStates(): ((socket: Socket) => TcpState) | undefined {
@@ -68,7 +68,7 @@ export function readStates(): ((socket: Socket) => TcpState) | undefined {
   if (!/^ *\d+:/m.test(table)) return undefined
   return (socket) => {
     const [, , state, queues = ''] = rowOf(socket, table)
-    if (state === established) return 'open'
+    if (state === established) return /^0+:0+$/.test(queues) ? 'empty' : 'loaded'
     return state === closeWait && parseInt(queues, 16) === 0 ? 'closed' : 'broken'
   }
 }

@@ -1,7 +1,7 @@
 /** Writes queued frames while the process exits, when no callback runs any more. */
 import type { Socket } from 'node:net'
 import { sleepSync } from '../../common/async/sleep-sync.js'
-import { readStates } from './dead-connections.js'
+import { readStates, type TcpState } from './dead-connections.js'
 import { endOfStream } from './frame.js'
 import type { PeerConnection, PeerLink } from './link.js'
 
@@ -10,6 +10,8 @@ const waitMsMax = 1_000
 const pollMs = 5
 
 let waitEndsAt: number | undefined
+/** The connections to the readers of all peers of the process. */
+const readerSockets: Socket[] = []
 
 interface TcpHandle {
   readonly bytesWritten: number
@@ -32,9 +34,19 @@ export function flushAtExit(links: Iterable<PeerLink>, readers: readonly string[
     if (isTaken && isAwaited) awaited.push(connection)
   }
   // A close from before this write does not show that the peer has read it.
-  const end = awaitReader(awaited.filter(({ socket }) => stateOf?.(socket) === 'open'))
+  const sockets = awaited.map(({ socket }) => socket).filter((socket) => isOpen(stateOf?.(socket)))
+  readerSockets.push(...sockets)
+  const end = awaitReader(sockets)
   // Peers that have all ended miss nothing, and may well have read the writes before.
   if (end !== 'unread') for (const connection of awaited) connection.unsentBytes = 0
+}
+
+/**
+ * A reader may end before it has passed the bytes on, so the other readers need their copies. The exit would reset a
+ * loaded connection. This wait comes after all flushes, so that it takes no time from another peer of the process.
+ */
+export function awaitEmptyConnections(): void {
+  while (statesOf(readerSockets).includes('loaded') && !isWaitOver()) sleepSync(pollMs)
 }
 
 /** Returns whether the system has taken all bytes. */
@@ -49,20 +61,30 @@ function write(socket: Socket, bytes: Uint8Array): boolean {
 
 /**
  * After the exit, any message from the peer resets the connection, and both systems drop what the peer has not read.
- * The peer closes the connection when it has read the end of the stream. One reader is enough, as gossip goes on
- * from there.
+ * The peer closes the connection when it has read the end of the stream.
  */
-function awaitReader(connections: readonly PeerConnection[]): 'read' | 'unread' | 'all ended' {
-  if (connections.length === 0) return 'all ended'
-  // The fake timers of a test would stop all other clocks, and this loop would never end.
-  const now = (): number => process.uptime() * 1_000
-  waitEndsAt ??= now() + waitMsMax
+function awaitReader(sockets: readonly Socket[]): 'read' | 'unread' | 'all ended' {
   for (;;) {
-    const stateOf = readStates()
-    const states = connections.map(({ socket }) => stateOf?.(socket))
+    const states = statesOf(sockets)
     if (states.includes('closed')) return 'read'
-    if (!states.includes('open')) return 'all ended'
-    if (now() >= waitEndsAt) return 'unread'
+    if (!states.some(isOpen)) return 'all ended'
+    if (isWaitOver()) return 'unread'
     sleepSync(pollMs)
   }
+}
+
+/** The first call begins the wait. */
+function isWaitOver(): boolean {
+  // The fake timers of a test would stop all other clocks, and the wait would never end.
+  const now = process.uptime() * 1_000
+  return now >= (waitEndsAt ??= now + waitMsMax)
+}
+
+function statesOf(sockets: readonly Socket[]): TcpState[] {
+  const stateOf = sockets.length > 0 ? readStates() : undefined
+  return stateOf === undefined ? [] : sockets.map(stateOf)
+}
+
+function isOpen(state: TcpState | undefined): boolean {
+  return state === 'empty' || state === 'loaded'
 }

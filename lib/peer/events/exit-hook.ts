@@ -1,4 +1,5 @@
 import { type Reporter, textOf } from '../../common/warnings.js'
+import { awaitEmptyConnections } from '../../net/tcp/exit-flush.js'
 
 /** What an exit loses: events or writes that were not sent, or that had no peer to go to. */
 export type ExitLoss = 'events' | 'writes' | 'unshared'
@@ -31,12 +32,15 @@ export function unwatchExit(peer: ExitingPeer): void {
 function onExit(): void {
   const names = new Set([...peers].map(({ name }) => name))
   const losses = [...peers].map((peer) => ({ peer, loss: flushAtExit(peer, names) }))
-  for (const { peer, loss } of losses) {
-    try {
-      if (loss !== undefined) warn(peer, loss)
-    } catch {
-      // A listener of `warning` has thrown, and nothing is left to report that to.
-    }
+  attempt(awaitEmptyConnections)
+  for (const { peer, loss } of losses) if (loss !== undefined) attempt(() => warn(peer, loss))
+}
+
+function attempt(step: () => void): void {
+  try {
+    step()
+  } catch {
+    // A listener of `warning` may throw, for example, and nothing is left to report that to.
   }
 }
 

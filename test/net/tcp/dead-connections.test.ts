@@ -1,7 +1,8 @@
 import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
-import { findDeadConnections, readUnacknowledged } from '../../../lib/net/tcp/dead-connections.js'
+import { findDeadConnections, readStates, readUnacknowledged } from '../../../lib/net/tcp/dead-connections.js'
+import { until } from '../../fixtures/until.js'
 
 /** Opens a connection, and returns both ends. */
 async function pair(t: Test, host: string): Promise<[Socket, Socket]> {
@@ -41,4 +42,14 @@ t.test('a closed connection has no unacknowledged bytes to report', async (t) =>
   near.destroy()
   await once(near, 'close')
   t.equal((await readUnacknowledged())(near), undefined)
+})
+
+t.test('a connection is loaded while it has unread or unacknowledged bytes', { skip }, async (t) => {
+  const [near, far] = await pair(t, '127.0.0.1')
+  const stateOf = (socket: Socket) => readStates()?.(socket)
+  t.equal(stateOf(far), 'empty')
+  near.write('unread')
+  await until(() => stateOf(far) === 'loaded' && stateOf(near) === 'empty')
+  near.write(Buffer.alloc(20 << 20))
+  t.equal(stateOf(near), 'loaded')
 })
