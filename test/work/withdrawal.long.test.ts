@@ -1,8 +1,8 @@
 import t, { type Test } from 'tap'
 import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
 
-/** Fake timers are global, and the peers lose their timers with them. So each case has a process of its own. */
-async function underFakeTimers(t: Test, before: string, stop: string) {
+/** Timers are global, and the peers lose theirs to a fake. So each case has a process of its own. */
+async function firstLineOf(t: Test, steps: string) {
   const code = `
     import { mock } from 'node:test'
     import { setImmediate as turn } from 'node:timers/promises'
@@ -15,21 +15,46 @@ async function underFakeTimers(t: Test, before: string, stop: string) {
     let finish
     const withdraw = work.serve('slow', () => new Promise((resolve) => (finish = resolve)))
     while (first.livePeers().length === 0 || caller.workers('slow').length === 0) await turn()
-    ${before}
-    const nextTurn = turn('waits')
-    mock.timers.enable()
-    console.log(await Promise.race([${stop}.then(() => 'ended'), nextTurn]))
+    ${steps}
     process.exit()`
   const script = new Script(t, await scriptFile(t, code))
   await script.ended
   return script.lines[0]
 }
 
-t.test('an unused worker beside another peer stops under fake timers', async (t) => {
-  t.equal(await underFakeTimers(t, '', 'work.stop()'), 'ended')
+const fake = 'mock.timers.enable()'
+const wrap = '{ const inner = setTimeout; globalThis.setTimeout = (...args) => inner(...args) }'
+
+for (const [timers, install] of Object.entries({ fake, 'wrapped fake': `${fake}; ${wrap}` })) {
+  const endsAtOnce = (stop: string): string => `
+    const nextTurn = turn('waits')
+    ${install}
+    console.log(await Promise.race([${stop}.then(() => 'ended'), nextTurn]))`
+
+  t.test(`an unused worker beside another peer stops under ${timers} timers`, async (t) => {
+    t.equal(await firstLineOf(t, endsAtOnce('work.stop()')), 'ended')
+  })
+
+  t.test(`a withdrawal with a running call ends under ${timers} timers`, async (t) => {
+    const before = `caller.request('slow'); while (finish === undefined) await turn(); finish()`
+    t.equal(await firstLineOf(t, `${before}; ${endsAtOnce('withdraw()')}`), 'ended')
+  })
+}
+
+t.test('with a wrapped setTimeout, an unused worker waits until its callers know of its stop', async (t) => {
+  const steps = `${wrap}
+    await work.stop()
+    console.log(caller.workers('slow').length)`
+  t.equal(await firstLineOf(t, steps), '0')
 })
 
-t.test('a withdrawal with a running call ends under fake timers', async (t) => {
-  const before = `caller.request('slow'); while (finish === undefined) await turn(); finish()`
-  t.equal(await underFakeTimers(t, before, 'withdraw()'), 'ended')
+t.test('with a wrapped setTimeout, a withdrawal waits until its caller has the answer', async (t) => {
+  const steps = `${wrap}
+    let answer = 'none'
+    caller.request('slow').then((result) => (answer = result))
+    while (finish === undefined) await turn()
+    finish('answered')
+    await withdraw()
+    console.log(answer)`
+  t.equal(await firstLineOf(t, steps), 'answered')
 })

@@ -83,7 +83,21 @@ const realTimeout = systemTimeout
 
 /** Whether a test has replaced the timers behind this clock. They may never fire. */
 export function hasFakeTimers(clock: Clock): boolean {
-  return clock === systemClock && setTimeout !== realTimeout
+  return clock === systemClock && setTimeout !== realTimeout && !setsRealTimers()
+}
+
+/** Tells the wrapper of a tracing agent from a fake. False on a runtime that does not list its timers. */
+function setsRealTimers(): boolean {
+  const before = countRealTimers()
+  const timer = setTimeout(() => undefined, 1)
+  const after = countRealTimers()
+  clearTimeout(timer)
+  return after > before
+}
+
+function countRealTimers(): number {
+  const resources = (process as Partial<NodeJS.Process>).getActiveResourcesInfo?.() ?? []
+  return resources.filter((type) => type === 'Timeout').length
 }
 
 /** Smallest jump of the wall clock that may be a suspend. Smaller ones are adjustments. */
