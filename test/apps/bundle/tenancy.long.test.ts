@@ -37,7 +37,7 @@ async function hostIn(t: Test, store: string, source: string) {
     const { path } = await tenancy.aside()
     writeFileSync(path, 'half')
     console.log(path)
-    process.stdin.resume()`,
+    process.stdin.on('data', () => process.exit())`,
   )
   const script = new Script(t, file, [store])
   await script.prints((lines) => lines.length > 0)
@@ -46,6 +46,7 @@ async function hostIn(t: Test, store: string, source: string) {
     folder: join(unfinished, '..'),
     held: () => [join(store, 'archives/abc.tgz'), unfinished].map(existsSync),
     kill: () => (script.child.kill('SIGKILL'), script.ended),
+    exit: () => (script.child.stdin?.write('exit'), script.ended),
   }
 }
 
@@ -68,6 +69,14 @@ t.test('the files of a killed host are removed after a day', async (t) => {
   await sweep(store)
   t.strictSame(held(), [true, true])
   await age(folder, 25)
+  await sweep(store)
+  t.strictSame(held(), [false, false])
+})
+
+t.test('the files of a host that has called process.exit() are removed at the next start', async (t) => {
+  const store = await tempFolder(t)
+  const { held, exit } = await hostIn(t, store, sources.ours)
+  await exit()
   await sweep(store)
   t.strictSame(held(), [false, false])
 })
