@@ -149,7 +149,7 @@ export class Shard implements Home {
   }
 
   #abandon(instance: Instance): void {
-    if (instance.running !== undefined) this.host.aborted()
+    if (instance.running?.isCall === true) this.host.aborted()
     instance.abandon()
   }
 

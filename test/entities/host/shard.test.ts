@@ -1,6 +1,7 @@
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
 import { shardOf } from '../../../lib/entities/placement.js'
+import { warningsOf } from '../../fixtures/warnings.js'
 import { Cluster, counter, keysOf, type Member, openedTwice, type Place } from '../fixtures/cluster.js'
 
 const neighbour = keysOf(10_000).find((key) => shardOf(key) === shardOf('tea'))!
@@ -91,8 +92,58 @@ for (const [name, stop] of Object.entries(stops)) {
     await add()
     const hung = Promise.allSettled([entities.get('tea').hang()])
     await cluster.sim.run(10)
-    await cluster.until(stop(cluster.members[owner]!))
+    await warningsOf(() => cluster.until(stop(cluster.members[owner]!)))
     t.strictSame(await add(), [2, 2])
     t.match(await hung, [{ reason: { code: 'ERR_PEER_LOST', maybeExecuted: true } }])
   })
 }
+
+/** The only host has one open entity, whose `close` hook takes `hookMs`. */
+async function hostWithHook(hookMs: number, idleMS = 600_000) {
+  const define = ({ sleep }: Place) =>
+    defineEntity('doc', {
+      state: () => 'new',
+      idleMS,
+      close: (doc) => sleep(hookMs).then(() => void (doc.state = 'saved')),
+      methods: { edit: (doc) => (doc.state = 'edited') },
+    })
+  const cluster = await Cluster.of(define, { peers: 1 })
+  await cluster.until(cluster.at(0).get('tea').edit())
+  return { cluster, ...cluster.members[0]! }
+}
+
+for (const layer of ['work', 'entities'] as const) {
+  for (const [hookMs, state, warned] of [
+    [5_900, 'saved', []],
+    [6_100, 'edited', [/a hook of "doc" was given up/]],
+  ] as const) {
+    t.test(`a close hook of ${hookMs} ms after the grace of ${layer}.stop() leaves the state ${state}`, async (t) => {
+      const host = await hostWithHook(hookMs)
+      const warnings = await warningsOf(() => host.cluster.until(host[layer].stop({ grace: 0 })))
+      t.equal(warnings.length, warned.length)
+      t.match(warnings, warned)
+      const successor = host.cluster.add()
+      await host.cluster.until(successor.peer.joined())
+      t.match(await host.cluster.until(successor.entities.read('tea')), { state })
+    })
+  }
+}
+
+t.test('a hook that is given up causes a warning, also in a plain stop of the peer and without a stop', async (t) => {
+  const [stopping, idle] = [await hostWithHook(60_000), await hostWithHook(60_000, 1_000)]
+  for (const run of [() => stopping.cluster.until(stopping.peer.stop()), () => idle.cluster.sim.run(32_000)]) {
+    t.match(await warningsOf(run), [/a hook of "doc" was given up/])
+  }
+})
+
+t.test('the time for hooks does not prolong the wait for a caller that is cut off', async (t) => {
+  const { cluster, entities } = await hostWithHook(0)
+  cluster.options = { entities: { host: false } }
+  const caller = cluster.add()
+  await cluster.until(caller.peer.joined())
+  await cluster.until(caller.entities.get('tea').edit())
+  cluster.sim.partition([0], [1])
+  const beganAt = cluster.sim.now()
+  await cluster.until(entities.stop({ grace: 0 }))
+  t.ok(cluster.sim.now() - beganAt < 2_000, `${cluster.sim.now() - beganAt} ms`)
+})
