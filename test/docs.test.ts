@@ -150,7 +150,7 @@ function tripsZsh(command: string): boolean {
 }
 
 t.test('each command can be pasted into interactive zsh', async (t) => {
-  const pages = ['README.md', ...guides, ...others.filter((path) => path !== 'CONTRIBUTING.md')]
+  const pages = ['README.md', ...guides, ...others]
   const commands = pages.flatMap(commandsOf)
   t.ok(commands.length > 100)
   t.strictSame(commands.filter(tripsZsh), [])

@@ -7,7 +7,7 @@ import { extname, join, posix, sep } from 'node:path'
 import { promisify } from 'node:util'
 import { inflateSync } from 'node:zlib'
 import t from 'tap'
-import { complaints, openBrowser } from '../../dashboard/fixtures/browser.js'
+import { complaints, openBrowser, withoutChromium } from '../../dashboard/fixtures/browser.js'
 import { fileMs } from '../../fixtures/limits.js'
 import { readPage } from '../../fixtures/markdown.js'
 import { top } from '../../fixtures/script.js'
@@ -82,7 +82,7 @@ t.test('each guide has its title, its anchors and one place in the sidebar', asy
   t.match(pages.get('docs/events.html'), 'href="../interfaces/telepathine.SayOptions.html"', 'a link to the API')
 })
 
-t.test('in Chromium', async (t) => {
+t.test('in Chromium', withoutChromium, async (t) => {
   const types: Record<string, string> = { '.html': 'text/html', '.css': 'text/css', '.svg': 'image/svg+xml' }
   // GitHub Pages serves a project below its name.
   const server = createServer(({ url = '' }, response) => {
