@@ -39,7 +39,7 @@ export const partsByPath: Readonly<Record<string, string>> = {
   'bench/': 'cost',
   'docs/api/': '',
   // Tests run the programs of the guides behind proxies, in the browser and with each driver.
-  'docs/': 'guides-package programs-examples network browser postgres-engine long-others projects',
+  'docs/': 'guides-package programs-examples network browser postgres-engine long-others projects cases',
   'README.md': 'long-others guides programs bundlers archive browser',
   'CONTRIBUTING.md': 'guides-package',
   'SECURITY.md': 'guides-package',
