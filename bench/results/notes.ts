@@ -1,6 +1,8 @@
 /** The sentences of bench/RESULTS.md about its rows. */
 
 export interface Note {
+  /** The name for several rows that share a sentence. */
+  readonly group?: string
   /** What the two sides do differently, and which side that favours. */
   readonly differs: string
   /** What a loss buys. The page shows it only if the row is lost, which any row can be. */
@@ -15,13 +17,14 @@ export const events: Note = {
 }
 
 export const sets: Note = {
+  group: 'sets that reach 8 peers',
   differs:
     'Each peer stores the key. Moleculer broadcasts an event and keeps nothing. Both have 8 members in 4 ' +
     'processes. A sample is the median of six values, so it leaves out the very first, for which Moleculer ' +
     'opens connections.',
   buys:
-    'The difference buys a value that stays: each peer can read it later, a loss is repaired, and a newcomer ' +
-    'gets it.',
+    'The difference buys almost nothing. Storing the value takes about 25 µs of the 730 µs of CPU time at each ' +
+    'receiver, in a profile of release 1.6.0. The rest is about 200 functions that run too rarely to be optimized.',
 }
 
 export const gossip: Note = {
@@ -39,8 +42,8 @@ export const map: Note = {
     'which hurts us more. The same processes serve both sides, so the heartbeats of our peers also burden ' +
     'Redis.',
   buys:
-    'The difference buys a copy of the map in each process, which reads it without a round trip and needs no ' +
-    'server.',
+    'The difference buys almost nothing. Each process keeps a copy of the map, but storing an entry takes about ' +
+    '25 µs. As for a set, the rest is functions that run too rarely to be optimized.',
 }
 
 export const newcomer: Note = {
@@ -78,6 +81,7 @@ export const counter: Note = {
 }
 
 export const calls: Note = {
+  group: 'calls',
   differs:
     'Both call the worker directly over TCP, and store nothing. We send the calls of one turn of the event loop ' +
     'in one write, and Moleculer writes each alone. That helps us only with many calls at a time.',
@@ -93,6 +97,7 @@ export const folder: Note = {
 }
 
 export const jobRates: Note = {
+  group: 'jobs on PostgreSQL, many at a time',
   differs:
     'Both use one PostgreSQL that syncs each commit. We store the calls of one turn in one commit. Graphile ' +
     'Worker commits each `addJob` alone, and has no option to batch them. So the first row measures automatic ' +
@@ -114,6 +119,7 @@ export const jobDelay: Note = {
 }
 
 export const keyv: Note = {
+  group: 'Keyv on PostgreSQL',
   differs:
     'Both stand under Keyv, on one PostgreSQL that syncs each commit, and neither has a cache. Our operations ' +
     'of one turn share a statement. @keyv/postgres runs one for each; its `getMany` and `setMany` would batch ' +
@@ -124,6 +130,7 @@ export const keyv: Note = {
 }
 
 export const redisStore: Note = {
+  group: 'a store on PostgreSQL, beside Redis',
   differs:
     'Our store is on PostgreSQL, without Keyv, and syncs each commit. Redis answers from memory. "Redis on ' +
     'disk" syncs each write too, and plain Redis none. With 64 at a time, both sides batch automatically.',
@@ -131,6 +138,7 @@ export const redisStore: Note = {
 }
 
 export const sessionRead: Note = {
+  group: 'Express requests that read a session',
   differs:
     'An HTTP client asks an Express server with express-session, one request at a time, for 200 sessions in ' +
     'turn. Both use one PostgreSQL that syncs each commit. By default, connect-pg-simple writes a renewal for ' +
@@ -150,6 +158,7 @@ export const sessionWrite: Note = {
 }
 
 export const locks: Note = {
+  group: 'locks',
   differs:
     'Ours uses a folder, syncs each request and each release to disk, and grants the lock in order. Clients of ' +
     'Redis try `SET NX` every 2 ms, in no order. So a client can take its lock again at once, while ours passes ' +
@@ -172,8 +181,8 @@ export const crash: Note = {
     'Moleculer without a connection to the killed one would learn of it by gossip, which runs every 2 s. Both ' +
     'times include the end of the process in the kernel.',
   buys:
-    'The difference buys a check: we declare the peer dead when it refuses a new connection, not when an old ' +
-    'one breaks.',
+    'A small part of the difference buys a check: we declare the peer dead when it refuses a new connection, not ' +
+    'when an old one breaks. The rest buys nothing.',
 }
 
 export const silence: Note = {
@@ -192,10 +201,12 @@ export const deaf: Note = {
 }
 
 export const idleSerf: Note = {
+  group: 'CPU of idle processes',
   differs:
     "All have their default intervals, and all threads of a process count. Ours and Moleculer's include Node.js " +
     'itself; serf is a native agent that runs beside an application. The sides run one after the other, for 15 ' +
-    's after they have settled. The extremes are those of the processes.',
+    's, and the extremes are those of the processes. These are young: ours have idled for 40 s. In one run with ten ' +
+    "peers at each age, ours took 1.23 times serf's CPU after a minute, and 0.77 times after 23 minutes.",
   buys:
     'A part of the difference buys a heartbeat every 500 ms, where serf probes once a second: see the row of ' +
     'the silent peer. The rest buys nothing.',

@@ -3,7 +3,6 @@ import { compareWithRivals, levelTimesMax } from '../lib/figure.js'
 import { rivals, type Rival } from '../lib/rivals.js'
 import type { Sample } from '../lib/sample.js'
 import { writeComparison, writeNumber, writeSample } from '../lib/table.js'
-import type { Note } from './notes.js'
 import { rows, type Row } from './rows.js'
 import type { Result, Results } from './stored.js'
 
@@ -27,6 +26,7 @@ ${remarks(all)}
 ${figures(all, writeSample)}
 
 ${tally(all)}
+Some workloads have several rows, and so count several times.
 
 ## What the losses buy
 
@@ -45,7 +45,7 @@ The sides take turns, so that other load affects them alike. A cell is the media
 other.
 
 Our side runs bundled, as in the package. No side encrypts. All use the same Node.js, although Graphile Worker and Keyv
-ask for version 22 or later. Several rows vary one workload, so the count of wins and losses is no score.
+ask for version 22 or later.
 
 ${origins.map(([origin, same]) => originOf(origin, same, all)).join('\n')}
 
@@ -115,14 +115,16 @@ function rivalOf({ rival, versions }: Measured): string {
 }
 
 /** Rows with the same sentence share an item. */
-function listOf(some: readonly Measured[], kind: keyof Note): string {
+function listOf(some: readonly Measured[], kind: 'differs' | 'buys'): string {
   return grouped(some, (row) => row[kind])
     .map(([text, same]) => `- **${wordsOf(same)}.** ${text}`)
     .join('\n')
 }
 
-function wordsOf(same: readonly Measured[]): string {
-  return same.map(({ words }) => words).join('; ')
+function wordsOf([{ words, group }, ...others]: readonly [Measured, ...Measured[]]): string {
+  if (others.length === 0) return words
+  if (group === undefined) throw new Error(`the note of "${words}" must have a group, because other rows share it`)
+  return group
 }
 
 function grouped(all: readonly Measured[], keyOf: (row: Measured) => string): [string, [Measured, ...Measured[]]][] {

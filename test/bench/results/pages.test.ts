@@ -38,6 +38,14 @@ t.test('each row says what the difference buys when it is lost, and only then', 
   }
 })
 
+t.test('rows that share a note stand under the name of their group', async (t) => {
+  const lost = rows.map(({ id, rival }): [string, Result] => [
+    id,
+    { ...origin, figure: { name: '', unit: 'ms', ours: sample([3]), rivals: { [rival]: sample([2]) } } },
+  ])
+  t.equal(writePage(Object.fromEntries(lost)).split('\n- **Keyv on PostgreSQL.** ').length - 1, 2)
+})
+
 t.test('the method has the load, and names rows of another commit', async (t) => {
   t.match(writePage(results), '| 2026-01-02 03:04 | 0.4 | 1 %, 2 % |')
   t.match(writePage(results), '- All rows: commit abc; two cores.')
