@@ -67,7 +67,7 @@ export interface AppHostOptions {
    * 30,000. After that, calls fail and jobs return to the queue.
    */
   grace?: number | undefined
-  /** Whether to answer the original's `POST /start`, `/stop`, `/masterStart` and `/masterStop`. Default false. */
+  /** Whether to answer disruptor's `POST /start`, `/stop`, `/masterStart` and `/masterStop`. Default false. */
   legacy?: boolean | undefined
 }
 

@@ -163,7 +163,7 @@ export interface HTTPOptions {
   hosts?: readonly string[] | undefined
   /** Largest JSON body of a request; 1,024 to 1 GiB, default 1 MiB. */
   maxBodyBytes?: number | undefined
-  /** Whether to answer the original's `POST /hello`, `/start`, `/stop` and their like. Default false. */
+  /** Whether to answer disruptor's `POST /hello`, `/start`, `/stop` and their like. Default false. */
   legacy?: boolean | undefined
   /**
    * Whether `/metrics` includes metrics of the process: memory, CPU, garbage collection. Default false, because many

@@ -56,7 +56,7 @@ export function peer(program: Command): void {
     .option('--token <token>', 'token that clients need to change or run something')
     .option('--private', 'clients need the token to read as well')
     .option('--http-host <name>', 'further host name for HTTP clients (can be repeated)', repeatable)
-    .option('--legacy', 'also serve POST /hello, /start and /stop of the original telepathine')
+    .option('--legacy', 'also serve POST /hello, /start and /stop of disruptor')
     .option('--max-body-bytes <number>', 'largest JSON body of a request', integer(1_024, 2 ** 30))
     .option('--data <dir>', 'folder for data that survives a restart', '.telepathine')
     .option('--apps <dir>', "folder of the peer's own worker apps", 'apps')
