@@ -194,38 +194,32 @@ for (const options of [{}, { network }]) {
     await until(() => paused.lines.includes('heard'))
   })
 
-  t.test(
-    `a burst reaches a paused peer whose fellow reader ends, with ${JSON.stringify(options)}`,
-    onLinux,
-    async (t) => {
-      const printsLast = `peer.on('set', (_, key) => key === 'key 9' && console.log('complete'))`
-      const reader = await runSibling(t, [], options, printsLast)
-      const paused = await runSibling(t, [reader.lines[0]!], options, printsLast)
-      const stranger = await runSibling(t, [], options, printsLast)
-      // The exit's clock stands still, and prints each look at it.
-      const code = `const second = await new Telepathine(0, ['${stranger.lines[0]}'], ${JSON.stringify(options)}).start().joined()
+  t.test(`a burst reaches a paused peer if its reader ends, with ${JSON.stringify(options)}`, onLinux, async (t) => {
+    const printsLast = `peer.on('set', (_, key) => key === 'key 9' && console.log('complete'))`
+    const reader = await runSibling(t, [], options, printsLast)
+    const paused = await runSibling(t, [reader.lines[0]!], options, printsLast)
+    const stranger = await runSibling(t, [], options, printsLast)
+    // The exit's clock stands still, and prints each look at it.
+    const code = `const second = new Telepathine(0, ['${stranger.lines[0]}'], ${JSON.stringify(options)})
+      await second.start().joined()
       ${settle}
       while (portOf(second).backlog('${stranger.lines[0]}') > 0) await new Promise(setImmediate)
       process.kill(${paused.child.pid}, 'SIGSTOP')
       process.uptime = () => (console.log('waits'), 0)
       ${burst(300_000)}
       second.set('key 9', Buffer.alloc(20_000))`
-      const command = await startCommand(t, reader.lines[0]!, options, code)
-      await until(() => reader.lines.includes('complete'))
-      await t.resolves(
-        until(() => stranger.lines.includes('complete')),
-        'the wait does not hold up another peer of the process',
-      )
-      const looks = command.lines.length
-      await until(() => command.lines.length > looks + 20 || command.child.exitCode !== null)
-      if (!t.equal(command.child.exitCode, null, 'the exit still waits')) return
-      reader.child.kill('SIGKILL')
-      await reader.ended
-      paused.child.kill('SIGCONT')
-      await until(() => paused.lines.includes('complete'))
-      t.strictSame([await command.ended, command.stderr], [7, ''])
-    },
-  )
+    const command = await startCommand(t, reader.lines[0]!, options, code)
+    // The wait must not hold up the second peer of the process.
+    await until(() => [reader, stranger].every(({ lines }) => lines.includes('complete')))
+    const looks = command.lines.length
+    await until(() => command.lines.length > looks + 20 || command.child.exitCode !== null)
+    if (!t.equal(command.child.exitCode, null, 'the exit still waits')) return
+    reader.child.kill('SIGKILL')
+    await reader.ended
+    paused.child.kill('SIGCONT')
+    await until(() => paused.lines.includes('complete'))
+    t.strictSame([await command.ended, command.stderr], [7, ''])
+  })
 
   t.test(`an exit ends its wait quietly if its only peer ends, with ${JSON.stringify(options)}`, onLinux, async (t) => {
     const { lines, child } = await runSibling(t, [], options, '')
