@@ -1,4 +1,4 @@
-import type { EntityHistory, Instance, Process, Run } from './history.js'
+import { type EntityCall, type EntityHistory, type Instance, leftBy, type Process, type Run } from './history.js'
 import type { World } from './plan.js'
 
 /** Faults that can cost a process its lease. */
@@ -64,6 +64,16 @@ export class Allowances {
     const isShaky = history.troublesOf(leaseTroubles, at - world.leaseMS, at, machine).length > 1
     const stalls = history.troublesOf(['stall'], at - 1, at, machine)
     return stalls.some(({ from }) => isShaky || at - from >= world.leaseMS / 2) && this.#use('two:stall')
+  }
+
+  /**
+   * Whether a listener may hear this call's event before it learns of a gap. That is a known fault: an owner that was
+   * replaced because its port refused still sends the events that need no write.
+   */
+  isEventOfReplacedOwner(call: EntityCall | undefined): boolean {
+    const run = call?.runs[0]
+    if (call === undefined || run === undefined || leftBy(call) !== run.saw) return false
+    return this.world.hasQueue && this.staleSince(run.instance, run.to) < run.to && this.#use('gap:refuse')
   }
 
   /** Whether a method or hook may have been given up by this time. */

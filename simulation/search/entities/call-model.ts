@@ -1,6 +1,6 @@
 import { recoveryMsOf } from './plan.js'
 import type { Allowances } from './allowances.js'
-import type { EntityCall, Run } from './history.js'
+import { type EntityCall, leftBy, type Run } from './history.js'
 import { deadEndOf, type Operation } from './linearizable.js'
 import type { Check } from './rules.js'
 
@@ -85,12 +85,6 @@ function operationOf(allowances: Allowances, call: EntityCall): Operation | unde
   const { key, token, from: openedAt } = run.instance
   const next = history.instances.find((each) => each.key === key && each.from > openedAt && each.token >= token)
   return { id, from: run.from, to: heardAt, until: next?.from ?? Infinity, found, left }
-}
-
-/** The value that a call leaves if it takes effect. */
-export function leftBy({ id, step: { method }, runs }: EntityCall): number {
-  if (method === 'read' || method === 'throw') return runs[0]?.saw ?? 0
-  return method === 'delete' ? 0 : id
 }
 
 /** A read by an owner whose port refuses may show the state of the moment at which it was replaced. */

@@ -1,6 +1,5 @@
 import type { Allowances } from './allowances.js'
-import { leftBy } from './call-model.js'
-import type { EntityCall, EntityHistory, Listener } from './history.js'
+import { type EntityCall, type EntityHistory, leftBy, type Listener } from './history.js'
 import type { Check } from './rules.js'
 
 /** Checks what each listener heard. `call-model.ts` checks that the change of each event was stored before it. */
@@ -15,13 +14,15 @@ export function checkEvents(allowances: Allowances, check: Check): void {
   })
 }
 
-function checkOrder({ history, safeFrom }: Allowances, { key, heard }: Listener, name: string, check: Check): void {
+function checkOrder(allowances: Allowances, { key, heard }: Listener, name: string, check: Check): void {
+  const { history, safeFrom } = allowances
   const known = new Set<number>()
-  /** The last event, and whether a gap was reported since. */
-  let [last, isJoined]: [EntityCall | undefined, boolean] = [undefined, false]
+  let last: EntityCall | undefined
+  /** The state that the next event must follow. Undefined if a gap was reported. */
+  let expected: number | undefined
   for (const { at, id } of heard) {
     if (id === 'missed') {
-      isJoined = false
+      expected = undefined
       continue
     }
     const call = history.calls[id - 1]
@@ -29,13 +30,18 @@ function checkOrder({ history, safeFrom }: Allowances, { key, heard }: Listener,
     const text = (): string => `${name} hears ${id}, which followed ${saw}, after ${before?.id}`
     const hasFailed = call?.step.method === 'throw' || call?.error?.code === 'ERR_HANDLER'
     check('events', saw !== undefined && call?.step.key === key && !hasFailed && !known.has(id), at, text)
+    let isExcused = false
     if (before !== undefined && call !== undefined && before.from >= safeFrom) {
       check('events', !follows(history, before, call), at, text)
-      if (isJoined) check('gap', saw === leftBy(before), at, text)
+      if (expected !== undefined) {
+        isExcused = saw !== expected && allowances.isEventOfReplacedOwner(call)
+        check('gap', saw === expected || isExcused, at, text)
+      }
     }
     known.add(id)
     last = call
-    isJoined = true
+    // The report of the gap is still due after an excused event.
+    if (!isExcused) expected = call && leftBy(call)
   }
 }
 
@@ -48,17 +54,23 @@ function follows({ calls }: EntityHistory, later: EntityCall, earlier: EntityCal
 }
 
 /** A listener hears each confirmed change, or of a gap before any later change. */
-function checkGaps({ history, safeFrom }: Allowances, listener: Listener, name: string, check: Check): void {
+function checkGaps(allowances: Allowances, listener: Listener, name: string, check: Check): void {
+  const { history, safeFrom } = allowances
   const { key, readyAt, heard } = listener
   const known = new Set(heard.map(({ id }) => id))
   for (const call of history.calls) {
     const { id, step, answer, from, to } = call
     if (step.key !== key || answer === undefined || from < Math.max(readyAt, safeFrom) || leftBy(call) === answer.last)
       continue
-    const later = heard.find((each) => each.id !== 'missed' && (history.calls[each.id - 1]?.from ?? 0) > to)
+    const reportedAt = known.has(id)
+      ? 0
+      : (heard.find((each) => each.id === 'missed' && each.at > from)?.at ?? Infinity)
+    const later = heard.find((each) => {
+      const laterCall = each.id === 'missed' ? undefined : history.calls[each.id - 1]
+      if (laterCall === undefined || laterCall.from <= to) return false
+      return reportedAt < each.at || !allowances.isEventOfReplacedOwner(laterCall)
+    })
     if (later === undefined && listener.to < Infinity) continue
-    const dueAt = later?.at ?? Infinity
-    const isReported = known.has(id) || heard.some((each) => each.id === 'missed' && each.at > from && each.at < dueAt)
-    check('gap', isReported, to, () => `${name} hears neither ${id} nor of a gap`)
+    check('gap', reportedAt < (later?.at ?? Infinity), to, () => `${name} hears neither ${id} nor of a gap`)
   }
 }

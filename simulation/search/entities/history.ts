@@ -30,6 +30,12 @@ export interface EntityCall extends Span {
   error?: { readonly code: string; readonly maybeExecuted: boolean; readonly message: string }
 }
 
+/** The value that a call leaves if it takes effect. */
+export function leftBy({ id, step: { method }, runs }: EntityCall): number {
+  if (method === 'read' || method === 'throw') return runs[0]?.saw ?? 0
+  return method === 'delete' ? 0 : id
+}
+
 /** An instance, from its `open` until its signal aborts or its process ends. */
 export interface Instance extends Span {
   readonly key: number

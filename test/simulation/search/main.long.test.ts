@@ -23,6 +23,12 @@ t.test('fixed seeds of entities break no rule', async (t) => {
   t.match(output, /^checks: .*\brecovers [1-9]/m)
 })
 
+t.test('a seed of entities that meets the known fault of listeners counts it, and passes', async (t) => {
+  const { code, output } = await search(t, '--entities', '--seed', '1798770368')
+  t.equal(code, 0, output)
+  t.match(output, /^faults: .*\bgap:refuse 1\b/m)
+})
+
 for (const { version, commit } of besideReleases) {
   t.test(`fixed seeds break no rule beside ${version}`, async (t) => {
     const { code, output } = await search(t, '--seed', '1', '--count', '10', '--beside', await releasedPackage(commit))
