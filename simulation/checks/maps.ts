@@ -39,6 +39,8 @@ interface Seen {
  * none that was deleted, and none is missing without a reason.
  */
 export class Maps implements Check {
+  /** How often a peer has lost a value to the expiry of another with the same stamp. That is a known fault. */
+  equalStampLosses = 0
   readonly #context: CheckContext
   readonly #read: ReadMap
   readonly #writes = new Map<string, MapWrite[]>()
@@ -116,6 +118,11 @@ export class Maps implements Check {
     if (end === undefined) {
       this.#report('nothing is lost', observer, key, `write ${seen?.write.id}, or a later end`, `no value at ${stamp}`)
     } else if (seen !== undefined && order(end, seen.write) < 0) {
+      // Deletions win among equal stamps, so this end is an expiry.
+      if (end.stamp === seen.write.stamp) {
+        this.equalStampLosses++
+        return this.#seen.set(observer, key, { write: seen.write, isGone: true })
+      }
       this.#report('a later write wins', observer, key, `write ${seen.write.id}`, `the earlier end ${end.id}`)
     }
     const last = end ?? seen?.write

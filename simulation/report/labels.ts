@@ -11,6 +11,8 @@ const labels = {
   converged: ['converged'],
   violations: ['violated invariants'],
   trace: ['trace'],
+  // maps
+  equalStampLosses: ['values lost to the known fault of equal timestamps'],
   // converge and idle
   updates: ['updates'],
   p50Ms: ['median latency', 'ms'],

@@ -4,6 +4,7 @@ import type { BarePeer } from '../peers/bare-peer.js'
 import { differences } from '../checks/convergence.js'
 import { localNetwork, type Conditions } from '../world/conditions.js'
 import { releaseIn, type Release } from '../release.js'
+import type { Figures } from '../report/labels.js'
 import { MessageFuzzer } from '../world/message-fuzzer.js'
 import { Cluster, membershipTitle } from './cluster.js'
 import { rounded } from './figures.js'
@@ -86,6 +87,8 @@ export const maps = chaosWith(choices.maps, { forgetAfterMs: 8_000 }, (cluster) 
 interface Layer {
   /** Its own kinds of step, with their relative frequencies. */
   readonly weights: Readonly<Record<string, number>>
+  /** What it adds to the results of the run. */
+  readonly figures: Figures
   /** A running peer does one of them. */
   step(kind: string, peer: BarePeer, dice: Random): void
   /** Where the running peers still disagree. */
@@ -109,7 +112,8 @@ function chaosWith(choice: Choice, config: Partial<GossipConfig>, layerOf?: (clu
       const expected = `agreement within ${convergeMaxMs} ms`
       if (!isConverged) faults.report('all converge', expected, faults.differences())
       else faults.checkDelivery()
-      return cluster.outcome({ peers: cluster.peers.length, steps: faults.steps, convergedMs }, isConverged)
+      const figures = { peers: cluster.peers.length, steps: faults.steps, convergedMs, ...faults.layerFigures }
+      return cluster.outcome(figures, isConverged)
     },
   }
 }
@@ -227,6 +231,10 @@ class FaultInjector {
 
   report(invariant: string, expected: string, found: readonly string[]): void {
     this.cluster.world.checker.report(invariant, [], expected, found.join('; '))
+  }
+
+  get layerFigures(): Figures {
+    return this.#layer?.figures ?? {}
   }
 
   /** Whether the layer converges too, within `maxMs`. */

@@ -10,6 +10,7 @@ import { Agreement } from '../checks/agreement.js'
 import { Counters } from '../checks/counters.js'
 import { Maps, type MapReading } from '../checks/maps.js'
 import { Presences } from '../checks/presence.js'
+import type { Figures } from '../report/labels.js'
 import type { Cluster } from './cluster.js'
 
 /** How long deletions hold in these runs: longer than a run lasts. */
@@ -69,6 +70,10 @@ export class SharedMaps {
         else this.#hadEarlier = true
       }
     }
+  }
+
+  get figures(): Figures {
+    return { equalStampLosses: this.#check.equalStampLosses }
   }
 
   /** A peer writes to the map. */

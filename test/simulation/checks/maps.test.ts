@@ -4,6 +4,7 @@ import { CheckHarness } from '../fixtures/harness.js'
 
 interface Harness {
   readonly found: readonly string[]
+  readonly allowed: number
   write(changes?: Partial<MapWrite>): void
   reads(next: MapReading): void
 }
@@ -15,6 +16,9 @@ function harness(): Harness {
   return {
     get found() {
       return c.found
+    },
+    get allowed() {
+      return c.check.equalStampLosses
     },
     write: (changes = {}) => {
       const write = { key: 'k', id: 1, isDeletion: false, stamp: 1, bytes: 0, deadlineMs: Infinity, ...changes }
@@ -71,4 +75,33 @@ t.test('catches a value that outlives its lifetime', async (t) => {
   const c = harness()
   c.write({ deadlineMs: -60_001 })
   t.strictSame(c.found, ['expired values stay away'])
+})
+
+/** The observer reads a lasting value with the stamp 5, and then the end of a rival that another peer has written. */
+function losesTo(rival: Partial<MapWrite>): Harness {
+  const c = harness()
+  c.write({ stamp: 5, deadlineMs: 0, ...rival })
+  c.write({ id: 2, stamp: 5, bytes: 1 })
+  c.reads({ id: 2, stamp: 5 })
+  c.reads({ id: undefined, stamp: rival.stamp ?? 5 })
+  return c
+}
+
+t.test('allows and counts the loss of a value to an expired one with the same stamp', async (t) => {
+  const c = losesTo({})
+  c.reads({ id: undefined, stamp: 5 })
+  t.strictSame([c.found, c.allowed], [[], 1])
+  c.reads({ id: 2, stamp: 5 })
+  t.strictSame(c.found, ['deleted and replaced values stay away'], 'the value must not return')
+})
+
+t.test('catches the loss of a value to an earlier stamp, or to a value that has not expired', async (t) => {
+  for (const [rival, invariant] of [
+    [{ stamp: 4 }, 'a later write wins'],
+    [{ stamp: 4, isDeletion: true }, 'a later write wins'],
+    [{ deadlineMs: 1_000 }, 'nothing is lost'],
+  ] as const) {
+    const { found, allowed } = losesTo(rival)
+    t.strictSame([found, allowed], [[invariant], 0])
+  }
 })

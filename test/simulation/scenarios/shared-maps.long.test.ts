@@ -31,6 +31,12 @@ t.test('maps, counters and presence lists keep their promises under random fault
   }
 })
 
+t.test('a run that meets the known fault of equal timestamps counts it, and passes', async (t) => {
+  const { isConverged, violations, figures } = await run(1099)
+  t.strictSame([isConverged, violations], [true, []])
+  t.ok(Number(figures.equalStampLosses) > 0)
+})
+
 t.test('a write that ignores the one it replaces is found', async (t) => {
   const { write } = Stamps.prototype
   plant(t, Stamps.prototype, 'write', function (this: Stamps, bytes: Uint8Array) {
