@@ -64,9 +64,19 @@ async function start(port: number | undefined, seeds: string[], settled: string[
   port ??= (await freePorts(1))[0] as number
   const child = await spawnChild<EnduranceCommands>('endurance', { execArgv: ['--expose-gc'] })
   const [serial, name] = [incarnations.length, `127.0.0.1:${port}`]
-  const member: Member = { serial, name, port, child, startedAt: now(), saidAt: [], latest: new Map() }
+  const member: Member = {
+    serial,
+    name,
+    port,
+    child,
+    startedAt: now(),
+    joinedAt: Infinity,
+    saidAt: [],
+    latest: new Map(),
+  }
   incarnations.push(member)
   const view = await child.call('start', serial, port, seeds, folder, settled)
+  member.joinedAt = now()
   for (const difference of tables.differences([view])) differ(`on joining, ${difference}`)
   return member
 }

@@ -1,4 +1,5 @@
 /** The model of events, calls and jobs, and of the order in which keys change. */
+import { eventDurationMs } from '../../lib/peer/option-checks.js'
 import { attemptsMax, type Call, type Job, type Observation, type Outcome } from './operations.js'
 
 /** What the model knows of a process. */
@@ -6,6 +7,8 @@ export interface Incarnation {
   readonly serial: number
   readonly name: string
   readonly startedAt: number
+  /** Infinity until it has joined. */
+  joinedAt: number
   /** The time of each event that it has said. */
   readonly saidAt: number[]
   /** The latest event that it has heard, by the sender's serial; the latest write that it has seen, by owner. */
@@ -20,11 +23,18 @@ interface Task {
 }
 
 /** Half of an event's duration. A newcomer must hear the events that are this young at its start. */
-const replayedMs = 10_000
+const replayedMs = eventDurationMs / 2
 
 /** Checks each observation as it arrives, and the calls and jobs of a round at its end. */
 export class MessageModel {
-  readonly counts = { heard: 0, 'calls lost': 0, 'calls repeated': 0, 'jobs repeated': 0, 'dead letters': 0 }
+  readonly counts = {
+    heard: 0,
+    'gaps of newcomers': 0,
+    'calls lost': 0,
+    'calls repeated': 0,
+    'jobs repeated': 0,
+    'dead letters': 0,
+  }
   readonly #incarnations: readonly Incarnation[]
   readonly #differ: (difference: string) => void
   readonly #tasks = new Map<number, Task>()
@@ -97,9 +107,15 @@ export class MessageModel {
       by.latest.set(seen.sender, seen.serial)
       this.counts.heard++
       if (!seen.isIntact || sender === undefined || sender === by || seen.serial > sender.saidAt.length) return false
-      if (before !== undefined) return seen.serial === before + 1
+      if (before !== undefined && seen.serial <= before + 1) return seen.serial === before + 1
       const skippedAt = sender.saidAt[seen.serial - 2] ?? -Infinity
-      return skippedAt < by.startedAt - replayedMs
+      if (skippedAt >= by.startedAt - replayedMs) return false
+      if (before === undefined) return true
+      // A documented limit: a newcomer can hear an event whose life a delay has prolonged, and miss later ones that
+      // expired before it had joined.
+      if (skippedAt + eventDurationMs > by.joinedAt) return false
+      this.counts['gaps of newcomers']++
+      return true
     }
     const task = this.#tasks.get(seen.id)
     if (task === undefined) return false

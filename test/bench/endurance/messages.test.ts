@@ -1,0 +1,33 @@
+import t from 'tap'
+import { type Incarnation, MessageModel } from '../../../bench/endurance/messages.js'
+
+/** A sender says an event each second, from 1 s to 40 s. Each lasts 20 s. A newcomer hears those with these numbers. */
+function judge(heard: number[], startedAt = 25_000, joinedAt = startedAt + 500) {
+  const saidAt = Array.from({ length: 40 }, (_, i) => (i + 1) * 1_000)
+  const sender: Incarnation = { serial: 0, name: 'a', startedAt: 0, joinedAt: 0, saidAt, latest: new Map() }
+  const newcomer: Incarnation = { serial: 1, name: 'b', startedAt, joinedAt, saidAt: [], latest: new Map() }
+  let differences = 0
+  const model = new MessageModel([sender, newcomer], () => differences++)
+  for (const serial of heard) model.observe(newcomer, { kind: 'heard', sender: 0, serial, isIntact: true })
+  return { differences, gaps: model.counts['gaps of newcomers'] }
+}
+
+t.test('a newcomer may skip events that expired before it had joined, and the model counts that', async (t) => {
+  t.strictSame(judge([4, 5, 6]), { differences: 0, gaps: 0 })
+  t.strictSame(judge([4, 6, 7]), { differences: 0, gaps: 1 })
+})
+
+const faults = {
+  'skips an event that outlasted its join': judge([5, 7]),
+  'skips an expired event and one that outlasted its join': judge([4, 7]),
+  'skips an event that was young at its start, in a slow join': judge([15, 17], 25_000, 40_000),
+  'hears an expiring event twice': judge([4, 4]),
+  'hears expiring events out of order': judge([4, 3]),
+  'begins with too late an event': judge([17]),
+}
+
+for (const [fault, judged] of Object.entries(faults)) {
+  t.test(`the model finds a newcomer that ${fault}`, async (t) => {
+    t.strictSame(judged, { differences: 1, gaps: 0 })
+  })
+}
