@@ -160,7 +160,7 @@ t.test('the presence of a restarted peer ends at once, and is reported in slices
   presence.on('leave', (name) => {
     seen.push(name)
     read.add(presence.get('key 99').length).add(Number(presence.list().has('key 99')))
-    held.add(presence.size)
+    held.add(presence.storedSize)
   })
   sim.crash(1)
   sim.restart(1).presence('p').track('key 0')
