@@ -1,0 +1,12 @@
+import { text } from 'node:stream/consumers'
+import t from 'tap'
+import { spawnShell } from '../fixtures/shell.js'
+
+// A page's command counts as started at its first output.
+t.test('a shell prints nothing of its own', { skip: process.platform === 'win32' }, async (t) => {
+  const home = t.testdir({ '.bashrc': 'echo settings', '.zshrc': 'echo settings' })
+  for (const hasInput of [true, false]) {
+    const { stdout, stderr } = spawnShell('echo one', hasInput, { env: { PATH: process.env['PATH'], HOME: home } })
+    t.strictSame(await Promise.all([text(stdout!), text(stderr!)]), ['one\n', ''])
+  }
+})
