@@ -22,11 +22,12 @@ import { groupsOf, home, isApi, isImage, isLibrary, type Link, readPages, replac
 
 const folder = 'site'
 const mermaid = 'assets/mermaid.js'
-/** typedoc passes the search field's value to lunr, which takes `:`, `^` and `~` for syntax and throws at `peer:stop`. */
+/** typedoc passes the search field's value to lunr, which throws at `peer:stop` and finds all pages for `--json`. */
 const literalSearch = String.raw`<script>{
   const { get, set } = Object.getOwnPropertyDescriptor(HTMLInputElement.prototype, 'value')
   const input = document.getElementById('tsd-search-input')
-  Object.defineProperty(input, 'value', { set, get: () => get.call(input).replace(/[:^~]/g, '\\$&') })
+  const literal = () => get.call(input).replace(/(^| )-+/g, '$1').replace(/[:^~]/g, '\\$&')
+  Object.defineProperty(input, 'value', { set, get: literal })
 }</script>`
 const pages = readPages()
 const documents = new Map<string, DocumentReflection>()
@@ -148,18 +149,18 @@ function indexSections(event: IndexEvent): void {
   const sections = [...pages].flatMap(([path, { title, markdown }]) => {
     if (!path.endsWith('.md')) return []
     const slugger = new Slugger(app.options.getValue('sluggerConfiguration'))
+    // A result shows its parent's name. Its own must be the bare heading, which typedoc compares with the query.
+    const page = new DocumentReflection(shortened(title), project, [], {})
     return sectionsOf(markdown).map(({ heading, text }, i) => {
-      const name = i === 0 ? title : `${heading} – ${shortened(title)}`
-      const section = new DocumentReflection(name, project, [{ kind: 'text', text }], {})
+      const section = new DocumentReflection(heading, i === 0 ? project : page, [{ kind: 'text', text }], {})
       const anchor = slugger.slug(heading)
       urls.set(section, urlOf(path, i === 0 ? undefined : anchor))
-      // Guides rank above the names of the API, and a whole page above a section.
-      section.relevanceBoost = (path.startsWith('docs/') ? 2 : 1) * (i === 0 ? 2 : 1)
-      return { section, fields: { name: heading } }
+      if (path.startsWith('docs/')) section.relevanceBoost = 2
+      return section
     })
   })
-  event.searchResults = [...sections.map(({ section }) => section), ...names]
-  event.searchFields = event.searchResults.map((_, i) => sections[i]?.fields ?? {})
+  event.searchResults = [...sections, ...names]
+  event.searchFields = event.searchResults.map(() => ({}))
 }
 
 /** A title without the part behind its colon. */

@@ -113,18 +113,22 @@ t.test('in Chromium', withoutChromium, async (t) => {
     t.ok(diagrams >= 6)
   })
 
-  await t.test('the search finds sections, names of the API, and names with a colon', async (t) => {
-    await page.click('#tsd-search-trigger')
-    const wanted = {
-      'service discovery': 'docs/shared.html#service-discovery',
-      getRemoteKeys: 'classes/telepathine.Telepathine.html#getremotekeys',
-      'key:expired': 'docs/state.html#keeping-a-copy',
-    }
-    for (const [query, url] of Object.entries(wanted)) {
-      await page.fill('#tsd-search-input', query)
-      await t.resolves(page.locator(`#tsd-search-results a[href$="${url}"]`).waitFor(), query)
-    }
-  })
+  await t.test(
+    'the first results of the search have the section or name, also one with a colon or hyphens',
+    async (t) => {
+      await page.click('#tsd-search-trigger')
+      const wanted = {
+        'service discovery': 'docs/shared.html#service-discovery',
+        getRemoteKeys: 'classes/telepathine.Telepathine.html#getremotekeys',
+        'key:expired': 'docs/state.html#keeping-a-copy',
+        '--legacy': 'docs/migrating.html#disruptor',
+      }
+      for (const [query, url] of Object.entries(wanted)) {
+        await page.fill('#tsd-search-input', query)
+        await t.resolves(page.locator(`#tsd-search-results li:nth-child(-n + 5) a[href$="${url}"]`).waitFor(), query)
+      }
+    },
+  )
 
   t.strictSame(found, [], 'no page throws, misses a file or loads from another host')
 })
