@@ -20,6 +20,14 @@ import { anchorBelow, nameModules } from '../api-pages.js'
 import { subpaths } from '../subpaths.js'
 import { groupsOf, home, isApi, isImage, isLibrary, type Link, readPages, replaceLinks, sectionsOf } from './pages.js'
 
+type Rule = (tokens: readonly { info: string; content: string }[], i: number, ...rest: unknown[]) => string
+
+/** The used part of markdown-it, which typedoc installs without types. */
+interface MarkdownParser {
+  readonly renderer: { readonly rules: { fence: Rule } }
+  readonly utils: { escapeHtml(text: string): string }
+}
+
 const folder = 'site'
 const mermaid = 'assets/mermaid.js'
 /** typedoc passes the search field's value to lunr, which throws at `peer:stop` and finds all pages for `--json`. */
@@ -73,10 +81,10 @@ const app = await Application.bootstrapWithPlugins({
   highlightLanguages: ['js', 'ts', 'sh', 'json', 'jsonc', 'yaml', 'html', 'nginx', 'ini', 'sql', 'bat'],
   ignoredHighlightLanguages: ['hex', 'haproxy'],
   markdownItOptions: { html: true, linkify: false },
-  markdownItLoader: (parser) => {
+  markdownItLoader: (parser: MarkdownParser) => {
     const { rules } = parser.renderer
-    const fence = rules['fence']!
-    rules['fence'] = (tokens, i, ...rest) => {
+    const { fence } = rules
+    rules.fence = (tokens, i, ...rest) => {
       const { info, content } = tokens[i]!
       if (info !== 'mermaid') return fence(tokens, i, ...rest)
       return `<div class="mermaid">${parser.utils.escapeHtml(content)}</div>`
