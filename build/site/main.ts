@@ -20,13 +20,22 @@ import { anchorBelow, nameModules } from '../api-pages.js'
 import { subpaths } from '../subpaths.js'
 import { groupsOf, home, isApi, isImage, isLibrary, type Link, readPages, replaceLinks, sectionsOf } from './pages.js'
 
+type Rule = (tokens: readonly { info: string; content: string }[], i: number, ...rest: unknown[]) => string
+
+/** The used part of markdown-it, which typedoc installs without types. */
+interface MarkdownParser {
+  readonly renderer: { readonly rules: { fence: Rule } }
+  readonly utils: { escapeHtml(text: string): string }
+}
+
 const folder = 'site'
 const mermaid = 'assets/mermaid.js'
-/** typedoc passes the search field's value to lunr, which takes `:`, `^` and `~` for syntax and throws at `peer:stop`. */
+/** typedoc passes the search field's value to lunr, which throws at `peer:stop` and finds all pages for `--json`. */
 const literalSearch = String.raw`<script>{
   const { get, set } = Object.getOwnPropertyDescriptor(HTMLInputElement.prototype, 'value')
   const input = document.getElementById('tsd-search-input')
-  Object.defineProperty(input, 'value', { set, get: () => get.call(input).replace(/[:^~]/g, '\\$&') })
+  const literal = () => get.call(input).replace(/(^| )-+/g, '$1').replace(/[:^~]/g, '\\$&')
+  Object.defineProperty(input, 'value', { set, get: literal })
 }</script>`
 const pages = readPages()
 const documents = new Map<string, DocumentReflection>()
@@ -72,10 +81,10 @@ const app = await Application.bootstrapWithPlugins({
   highlightLanguages: ['js', 'ts', 'sh', 'json', 'jsonc', 'yaml', 'html', 'nginx', 'ini', 'sql', 'bat'],
   ignoredHighlightLanguages: ['hex', 'haproxy'],
   markdownItOptions: { html: true, linkify: false },
-  markdownItLoader: (parser) => {
+  markdownItLoader: (parser: MarkdownParser) => {
     const { rules } = parser.renderer
-    const fence = rules['fence']!
-    rules['fence'] = (tokens, i, ...rest) => {
+    const { fence } = rules
+    rules.fence = (tokens, i, ...rest) => {
       const { info, content } = tokens[i]!
       if (info !== 'mermaid') return fence(tokens, i, ...rest)
       return `<div class="mermaid">${parser.utils.escapeHtml(content)}</div>`
@@ -148,18 +157,18 @@ function indexSections(event: IndexEvent): void {
   const sections = [...pages].flatMap(([path, { title, markdown }]) => {
     if (!path.endsWith('.md')) return []
     const slugger = new Slugger(app.options.getValue('sluggerConfiguration'))
+    // A result shows its parent's name. Its own must be the bare heading, which typedoc compares with the query.
+    const page = new DocumentReflection(shortened(title), project, [], {})
     return sectionsOf(markdown).map(({ heading, text }, i) => {
-      const name = i === 0 ? title : `${heading} – ${shortened(title)}`
-      const section = new DocumentReflection(name, project, [{ kind: 'text', text }], {})
+      const section = new DocumentReflection(heading, i === 0 ? project : page, [{ kind: 'text', text }], {})
       const anchor = slugger.slug(heading)
       urls.set(section, urlOf(path, i === 0 ? undefined : anchor))
-      // Guides rank above the names of the API, and a whole page above a section.
-      section.relevanceBoost = (path.startsWith('docs/') ? 2 : 1) * (i === 0 ? 2 : 1)
-      return { section, fields: { name: heading } }
+      if (path.startsWith('docs/')) section.relevanceBoost = 2
+      return section
     })
   })
-  event.searchResults = [...sections.map(({ section }) => section), ...names]
-  event.searchFields = event.searchResults.map((_, i) => sections[i]?.fields ?? {})
+  event.searchResults = [...sections, ...names]
+  event.searchFields = event.searchResults.map(() => ({}))
 }
 
 /** A title without the part behind its colon. */
