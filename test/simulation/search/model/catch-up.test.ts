@@ -1,20 +1,11 @@
 import t from 'tap'
 import type { Fact } from '../../../../simulation/search/facts.js'
 import { Model } from '../../../../simulation/search/model/model.js'
-import { defaultLimits, type Command, type Step, type World } from '../../../../simulation/search/plan.js'
+import { type Command, type Step } from '../../../../simulation/search/plan.js'
 import { run } from '../../../../simulation/search/run.js'
+import { plainWorld } from '../fixtures/world.js'
 
-const world: World = {
-  seed: 1,
-  features: ['keys', 'events', 'maps'],
-  pace: 'lan',
-  udp: true,
-  latencyMs: [0.5, 1.5],
-  profiles: [defaultLimits],
-  deletionMS: 86_400_000,
-  calls: { concurrency: 4, queue: 4, maxPending: 100 },
-  thresholds: {},
-}
+const world = plainWorld(['keys', 'events', 'maps'])
 
 /** The model counts each of these values as 10,000 bytes. */
 const writing = { shape: 'bytes', size: 9_936, count: 10, heedsDrain: false } as const

@@ -2,21 +2,12 @@ import t from 'tap'
 import type { Fact, FactOf, View } from '../../../../simulation/search/facts.js'
 import { Model } from '../../../../simulation/search/model/model.js'
 import { rules, type Rule } from '../../../../simulation/search/model/rules.js'
-import { defaultLimits, features, type Command, type Step, type World } from '../../../../simulation/search/plan.js'
+import { features, type Command, type Step } from '../../../../simulation/search/plan.js'
 import { run } from '../../../../simulation/search/run.js'
 import { applySwitches, switchesFor } from '../../../../simulation/search/switches.js'
+import { plainWorld } from '../fixtures/world.js'
 
-const world: World = {
-  seed: 1,
-  features,
-  pace: 'lan',
-  udp: true,
-  latencyMs: [0.5, 1.5],
-  profiles: [defaultLimits],
-  deletionMS: 86_400_000,
-  calls: { concurrency: 4, queue: 4, maxPending: 100 },
-  thresholds: {},
-}
+const world = plainWorld(features)
 
 const one = { shape: 'record', size: 20, count: 1, heedsDrain: false } as const
 const call = { op: 'call', ...one, takesMs: 0, fails: false, timeout: 1_000, idempotent: false, key: 'a' } as const
