@@ -40,7 +40,7 @@ export function inOpenPull(): Framing {
   const offer = begin(Message.offer, 0)
   offer.varint(1)
   offer.u48(identify(sender.name, sender.incarnation).id)
-  for (const field of [2 ** 40, 2, 0]) offer.varint(field)
+  for (const field of [2 ** 40, 2, 0, 0]) offer.varint(field)
   const offered = offer.take()
   return {
     wrap: (bytes) => {

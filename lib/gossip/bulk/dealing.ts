@@ -32,6 +32,10 @@ export interface Wanted {
   readonly offers: Map<PullSource, LogPosition>
   /** Highest offered version. Beyond it, broadcasts and small repairs are faster. */
   until: number
+  /** Highest version that was offered with many records of tables; 0: none. */
+  recordsUntil: number
+  /** Whether a source holds its owner for stopped, so that it grows no more. */
+  hasEnded: boolean
   isAsked: boolean
   /** The source of the latest entries. */
   latest: PullSource | undefined

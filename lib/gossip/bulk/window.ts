@@ -5,7 +5,7 @@ const roundTrips = 10
 const stretchMax = 4
 /** A burst can pass a narrow link at once, so one measurement is trusted only this far. */
 const growthMax = 16
-/** Largest window. A source sends no more for one request, whatever that asks for. */
+/** Largest window. A source sends no more for one request, even if that asks for more. */
 export const windowBytesMax = 16 << 20
 
 /** How many bytes a receiver asks of one source at a time. It follows the speed at which the last ones arrived. */

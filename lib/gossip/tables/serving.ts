@@ -67,10 +67,7 @@ export class Serving {
     let repair = this.#repairs.get(peer)
     if (repair?.number !== number) repair = this.#begin(peer, number, now)
     const request = repair?.request.receive(reader)
-    if (repair === undefined || request === 'lost') {
-      this.stop(peer)
-      return this.#outbox.stream('repair', peer, [beginStep(this.#outbox, Step.busy, number).take()])
-    }
+    if (repair === undefined || request === 'lost') return this.refuse(peer, number)
     this.#now = repair.activeAt = now
     if (request === undefined) return
     const at = request.skip(bucketCount / 8)
@@ -148,6 +145,12 @@ export class Serving {
     }
     repair.isScheduled = false
     this.#schedule(repair)
+  }
+
+  /** Ends a repair, by default the running one. Its receiver asks again if it still wants the entries. */
+  refuse(peer: string, number = this.#repairs.get(peer)?.number): void {
+    this.stop(peer)
+    if (number !== undefined) this.#outbox.stream('repair', peer, [beginStep(this.#outbox, Step.busy, number).take()])
   }
 
   stop(peer: string): void {

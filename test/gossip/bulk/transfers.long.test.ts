@@ -10,7 +10,7 @@ t.setTimeout(fileMs)
 const text = 'x'.repeat(1_000)
 const size = 4
 
-/** Counts the events of one incarnation that a peer has heard, or was told that it missed. */
+/** Counts the events of one incarnation that a peer has heard, or has reported as missed. */
 class Account {
   #from = Infinity
   #last = 0

@@ -48,7 +48,7 @@ function source(sizes: readonly number[]) {
   return { cluster, gossip, pull }
 }
 
-t.test('a pull gets no more than the largest window, whatever it asks for', async (t) => {
+t.test('a pull gets no more than the largest window, even if it asks for more', async (t) => {
   const { bytes } = source(Array.from({ length: 24 }, () => 1e6)).pull({ bytes: 2 ** 48 })
   t.ok(bytes >= windowBytesMax - 4_096 && bytes < windowBytesMax + 1.1e6, `${bytes} bytes`)
 })

@@ -1,4 +1,5 @@
-import t from 'tap'
+import t, { type Test } from 'tap'
+import { Laggards } from '../../../lib/gossip/spread/laggards.js'
 import type { Telepathine } from '../../../lib/index.js'
 import type { Simulation } from '../../../simulation/index.js'
 import { long } from '../../fixtures/long.js'
@@ -52,6 +53,77 @@ long("a burst of map entries does not hold up the writer's later events at a slo
   }
   await runUntil(sim, () => slow.map('m').size === 3_000, 90_000)
   t.ok(delays.length === 100 && Math.max(...delays) < 6_000, `${delays.length} events, up to ${Math.max(...delays)} ms`)
+})
+
+interface Ticks {
+  readonly peers: number
+  readonly bytesPerSecond: number
+  /** The size of a map's entries, and how many are written at first and in each tick. */
+  readonly entries: { readonly bytes: number; readonly first?: number; readonly each?: number }
+  readonly ticks: number
+}
+
+/** Peer 0 writes a map. Each tick of 100 ms adds a count, a key and an event. Only the link of peer 1 is narrow. */
+async function tickBesideMap(t: Test, { peers, bytesPerSecond, entries, ticks }: Ticks) {
+  const sim = await formed(t, { peers, options: { logger: new Logged() } })
+  const [writer, slow] = sim.peers as [Telepathine, Telepathine]
+  const delays: number[] = []
+  slow.hear('tick', (at: number) => delays.push(sim.now() - at))
+  throttle(sim, [1], bytesPerSecond)
+  const map = writer.map('m')
+  const put = (count = 0): void => range(count).forEach(() => map.set(`k${map.size}`, text(entries.bytes)))
+  put(entries.first)
+  for (const tick of range(ticks)) {
+    put(entries.each)
+    writer.counter('c').add()
+    writer.set('tick', tick + 1)
+    writer.say('tick', sim.now(), 60_000)
+    await sim.run(100)
+  }
+  return { sim, writer, slow, delays }
+}
+
+/** `copied`: so many entries of the map arrive at least. The link cannot carry all of a burst within the stop. */
+const jointStops = {
+  'a burst of small entries': { peers: 4, bytesPerSecond: 50e3, entries: { bytes: 1e3, first: 1e3 }, copied: 350 },
+  'a burst of large entries': { peers: 4, bytesPerSecond: 100e3, entries: { bytes: 100e3, first: 10 }, copied: 8 },
+  'steady entries': { peers: 3, bytesPerSecond: 100e3, entries: { bytes: 20e3, each: 1 }, ticks: 40, copied: 40 },
+}
+
+for (const [name, { copied, ...rest }] of Object.entries(jointStops)) {
+  long(`all other peers stop while a reader lags behind ${name}, and it gets the later writes`, async (t) => {
+    const story = { ticks: 30, ...rest }
+    const { sim, writer, slow, delays } = await tickBesideMap(t, story)
+    await Promise.all(sim.peers.filter((peer) => peer !== slow).map((peer) => peer.stop()))
+    await sim.run(2_000)
+    const got = [delays.length, slow.getRemote(writer.name, 'tick'), slow.counter('c').value]
+    t.strictSame(got, [story.ticks, story.ticks, story.ticks])
+    t.ok(slow.map('m').size >= copied, `${slow.map('m').size} entries`)
+  })
+}
+
+t.test('events pass large entries of a map as soon as those have left the log', async (t) => {
+  const story = { peers: 4, bytesPerSecond: 50e3, entries: { bytes: 100e3, first: 8 }, ticks: 30 }
+  const { delays } = await tickBesideMap(t, story)
+  t.ok(delays.length > 25 && Math.max(...delays) < 2_500, `${delays.length} events, up to ${Math.max(...delays)} ms`)
+})
+
+long('a map is repaired while a long log of events is being pulled', async (t) => {
+  const sim = await formed(t, { peers: 3 })
+  const [writer, slow] = sim.peers as [Telepathine, Telepathine]
+  throttle(sim, [1], 100_000)
+  for (const _ of range(600)) writer.say('row', text(5_000), 60_000)
+  writer.map('m').set('behind the events', 1)
+  await t.resolves(runUntil(sim, () => slow.map('m').size === 1, 15_000))
+})
+
+t.test('at most 64 members lag', async (t) => {
+  const capabilities = { additions: new Set(['pulls']) }
+  const members = range(100).map((i) => ({ name: `${i}`, isLive: true, capabilities, contact: { heldVersion: 1 } }))
+  const memberList = { self: { capabilities }, liveCount: 100, named: (name: string) => members[Number(name)] }
+  const laggards = new Laggards(memberList as never, undefined as never, { isOverrun: () => true } as never)
+  for (const now of [0, 1_000]) for (const member of members) laggards.reported(member as never, now)
+  t.strictSame([...laggards.current(1_000)], members.slice(0, 64))
 })
 
 long('relays leave a laggard out too, and no other peer', async (t) => {

@@ -1,0 +1,37 @@
+import t from 'tap'
+import { Slices } from '../../../lib/common/pure/slices.js'
+import { KeySpace } from '../../../lib/gossip/state/keyspace.js'
+import { Retention } from '../../../lib/gossip/tables/retention.js'
+
+/** A log gets records of this size at time 0. Returns when they are dropped. */
+function droppedAt(sharedBytes: number, { isPulled = true, programVersion = 0 } = {}): number {
+  const retention = new Retention(new Slices())
+  let droppedVersion = 0
+  const dropShared = (version: number) => {
+    droppedVersion = version
+    return [].values()
+  }
+  const fields = { keyed: { sharedBytes }, maxVersion: 1, programVersion, laggedAt: -Infinity, dropShared }
+  const log = Object.create(KeySpace.prototype, Object.getOwnPropertyDescriptors(fields)) as KeySpace
+  retention.add(log, 0)
+  for (let now = 0; now < 60_000; now += 100) {
+    if (isPulled) log.laggedAt = now
+    retention.tick(now, () => Infinity)
+    if (droppedVersion > 0) return now
+  }
+  return Infinity
+}
+
+t.test('a log keeps its records for 2 s, and for 30 s while it is pulled', async (t) => {
+  t.equal(droppedAt(1e6, { isPulled: false }), 2_000)
+  t.equal(droppedAt(1e6), 30_500)
+})
+
+t.test('a pulled log keeps from 16 KiB to 16 MiB of records', async (t) => {
+  const times = [(16 << 10) - 1, 16 << 10, (16 << 20) - 1, 16 << 20].map((bytes) => droppedAt(bytes))
+  t.strictSame(times, [2_000, 30_500, 30_500, 2_000])
+})
+
+t.test('a pulled log does not keep the records before a key or an event', async (t) => {
+  t.equal(droppedAt(1e6, { programVersion: 1 }), 2_000)
+})
