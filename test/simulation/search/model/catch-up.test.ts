@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { Fact } from '../../../../simulation/search/facts.js'
 import { Model } from '../../../../simulation/search/model/model.js'
-import { type Command, type Step } from '../../../../simulation/search/plan.js'
+import type { Command, Step } from '../../../../simulation/search/plan.js'
 import { run } from '../../../../simulation/search/run.js'
 import { plainWorld } from '../fixtures/world.js'
 
