@@ -113,11 +113,14 @@ long('both sides of a partition find all peers of the other one dead within seco
 })
 
 long('the last of 100 peers finds all others dead, and spends no survey on those that are dead already', async (t) => {
-  const cluster = Cluster.formed(100, {}, 3)
-  const [one, ...others] = cluster.peers as [Peer, ...Peer[]]
-  for (const other of others) other.silent = true
-  const ms = cluster.until(() => one.live().length === 0, 60_000)
-  t.ok(ms <= 10_000 + 100 * others.length, `${ms} ms`)
+  // Single runs take from 13 to 24 seconds.
+  const times = [1, 2, 3, 4, 5, 6].map((seed) => {
+    const cluster = Cluster.formed(100, {}, seed)
+    const [one, ...others] = cluster.peers as [Peer, ...Peer[]]
+    for (const other of others) other.silent = true
+    return cluster.until(() => one.live().length === 0, 60_000)
+  })
+  t.ok(times.reduce((sum, ms) => sum + ms) / times.length <= 10_000 + 100 * 99, `${times.join(', ')} ms`)
 })
 
 t.test('observers that take turns notice a silent peer within 2.5 seconds, and do not suspect live ones', async (t) => {

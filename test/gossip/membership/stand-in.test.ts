@@ -3,19 +3,20 @@ import { long } from '../../fixtures/long.js'
 import { Cluster } from '../fixtures/cluster.js'
 import { fail, ringOf } from '../fixtures/failures.js'
 
-for (const [size, count, test] of [
-  [12, 3, t.test],
-  [12, 5, long],
-  [24, 12, long],
+for (const [size, count, seeds, test] of [
+  [12, 3, 10, t.test],
+  [12, 5, 10, long],
+  [24, 12, 40, long],
 ] as const) {
-  // Up to one run in ten takes longer than 3 seconds, by the phases of the heartbeats.
+  // About one run in ten takes longer than 3 seconds, by the phases of the heartbeats.
   void test(`all notice in about 3 seconds that ${count} ring neighbours of ${size} peers are silent`, async (t) => {
-    const times = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10].map((seed) => {
-      const cluster = Cluster.formed(size, {}, seed)
+    const times = Array.from({ length: seeds }, (_, i) => {
+      const cluster = Cluster.formed(size, {}, i + 1)
       cluster.run(10_000)
       return fail(cluster, ringOf(cluster).slice(0, count), 'silence')
     })
-    t.ok(times.filter((ms) => ms <= 3_000).length >= 8 && Math.max(...times) <= 4_000, `${times.join(', ')} ms`)
+    const prompt = times.filter((ms) => ms <= 3_000)
+    t.ok(prompt.length >= 0.8 * seeds && Math.max(...times) <= 4_000, `${times.join(', ')} ms`)
   })
 }
 
