@@ -2,7 +2,7 @@ import t, { type Test } from 'tap'
 import { Laggards } from '../../../lib/gossip/spread/laggards.js'
 import type { Telepathine } from '../../../lib/index.js'
 import type { Simulation } from '../../../simulation/index.js'
-import { long } from '../../fixtures/long.js'
+import { long, seeded } from '../../fixtures/long.js'
 import { Logged } from '../../peer/fixtures/logged.js'
 import { Arrivals, formed, kinds, range, runUntil, throttle } from '../fixtures/narrow.js'
 
@@ -106,6 +106,45 @@ t.test('events pass large entries of a map as soon as those have left the log', 
   const story = { peers: 4, bytesPerSecond: 50e3, entries: { bytes: 100e3, first: 8 }, ticks: 30 }
   const { delays } = await tickBesideMap(t, story)
   t.ok(delays.length > 25 && Math.max(...delays) < 2_500, `${delays.length} events, up to ${Math.max(...delays)} ms`)
+})
+
+seeded('after a short outage, events do not overtake the entries of a map before them', 6, async (t, seed) => {
+  const sim = await formed(t, { peers: 3, seed })
+  const [writer, , reader] = sim.peers as [Telepathine, Telepathine, Telepathine]
+  const found: boolean[] = []
+  let serial = 0
+  writer.every(20, () => {
+    writer.map('m').set(`k${++serial}`, text(120))
+    writer.say('written', `k${serial}`)
+  })
+  reader.hear('written', (key: string) => found.push(reader.map('m').has(key)))
+  sim.partition([2])
+  await sim.run(1_500)
+  sim.heal()
+  await sim.run(1_500)
+  t.ok(found.length > 140 && found.every(Boolean), `seed ${seed}: ${found.filter(Boolean).length} of ${found.length}`)
+})
+
+t.test('two distant writers of a map stop together within seven round trips', async (t) => {
+  const sim = await formed(t, { peers: 3, latencyMs: [100, 101] })
+  const writers = sim.peers.slice(0, 2)
+  for (const writer of writers) for (const i of range(100)) writer.map('m').set(`${writer.name} ${i}`, text(200))
+  const start = sim.now()
+  await Promise.all(writers.map((writer) => writer.stop()))
+  t.ok(sim.now() - start < 7 * 200, `${sim.now() - start} ms`)
+  t.equal(sim.peers[2]!.map('m').size, 200)
+})
+
+long('a large entry of a map is mostly pulled to its end, and not fetched again with the tables', async (t) => {
+  const arrivals = new Arrivals(t)
+  for (const i of range(6)) {
+    const sim = await formed(t, { peers: 6, seed: i + 1 })
+    throttle(sim, [1], 250_000)
+    sim.peers[0]!.map('m').set('large', text(1.5e6))
+    await runUntil(sim, () => sim.peers[1]!.map('m').size === 1)
+  }
+  const [pulled, fetched] = [arrivals.bytes({ kind: 'part' }), arrivals.bytes({ kind: 'table' })]
+  t.ok(fetched < pulled, `${pulled} bytes pulled, ${fetched} fetched with the tables`)
 })
 
 long('a map is repaired while a long log of events is being pulled', async (t) => {
