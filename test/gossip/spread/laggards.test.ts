@@ -1,7 +1,7 @@
 import t, { type Test } from 'tap'
 import { Laggards } from '../../../lib/gossip/spread/laggards.js'
 import type { Telepathine } from '../../../lib/index.js'
-import type { Simulation } from '../../../simulation/index.js'
+import { Simulation } from '../../../simulation/index.js'
 import { long, seeded } from '../../fixtures/long.js'
 import { Logged } from '../../peer/fixtures/logged.js'
 import { Arrivals, formed, kinds, range, runUntil, throttle } from '../fixtures/narrow.js'
@@ -240,6 +240,38 @@ for (const readers of [1, 3]) {
     for (const tally of tallies) t.strictSame(tally, { heard: 1_200, missed: 0 })
   })
 }
+
+long('broadcasts do not keep a pull waiting while its receiver cannot use them', async (t) => {
+  for (const i of range(4)) {
+    const sim = await formed(t, { peers: 2, seed: i + 1, latencyMs: [10, 12] })
+    const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+    throttle(sim, [1], 250_000)
+    let [heard, hasRoom] = [0, true]
+    reader.hear('row', () => heard++)
+    writer.on('drain', () => (hasRoom = true))
+    writer.every(66, () => (hasRoom &&= writer.say('row', text(50_000))))
+    await sim.run(1_000)
+    // The reader is taken for dead, and so misses broadcasts.
+    sim.pause(1, 4_000)
+    await sim.run(8_000)
+    const before = heard
+    await sim.run(10_000)
+    t.ok(heard - before >= 10, `seed ${i + 1}: ${heard - before} events`)
+  }
+})
+
+long('a stop hands over a burst of map entries that takes most of its time', async (t) => {
+  for (const i of range(4)) {
+    const sim = new Simulation({ peers: 2, seed: i + 1, latencyMs: [10, 12] })
+    const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+    await sim.run(1_600)
+    throttle(sim, [1], 1e6)
+    for (const key of range(130)) writer.map('m').set(`k${key}`, text(50_000))
+    await sim.run(300)
+    await writer.stop()
+    t.equal(reader.map('m').size, 130, `seed ${i + 1}`)
+  }
+})
 
 long('small writes do not pile up in the connection to a slow reader that datagrams do not reach', async (t) => {
   const sim = await formed(t, { peers: 2 })
