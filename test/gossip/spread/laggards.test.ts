@@ -273,6 +273,35 @@ long('a stop hands over a burst of map entries that takes most of its time', asy
   }
 })
 
+long('a reader does not pull from a writer what its broadcasts are bringing in order', async (t) => {
+  const arrivals = new Arrivals(t)
+  for (const i of range(4)) {
+    const sim = await formed(t, { peers: 2, seed: i + 1, latencyMs: [40, 50] })
+    throttle(sim, [1], 100_000)
+    const { tallies } = heedDrain(sim, 55)
+    await runUntil(sim, () => tallies[0]!.heard === 55)
+  }
+  t.ok(arrivals.bytes({ kind: 'part' }) < 0.05 * 4 * 55 * 20_000, `${arrivals.bytes({ kind: 'part' })} bytes`)
+})
+
+t.test('a writer that stops sends the rest of its log without windows', async (t) => {
+  const sim = await formed(t, { peers: 2, latencyMs: [40, 50] })
+  const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+  sim.partition([1])
+  await sim.run(6_000)
+  for (const i of range(100)) writer.set(`k${i}`, text(10_000))
+  await sim.run(100)
+  sim.heal()
+  throttle(sim, [1], 200_000)
+  await runUntil(sim, () => reader.getRemote(writer.name, 'k0') !== undefined)
+  const arrivals = new Arrivals(t)
+  let count = 0
+  reader.on('set', (_, key) => (count = Number(key.slice(1)) + 1))
+  await writer.stop()
+  t.equal(count, 100)
+  t.ok(arrivals.bytes({ kind: 'pull' }) < 100, `${arrivals.bytes({ kind: 'pull' })} bytes of pulls`)
+})
+
 long('small writes do not pile up in the connection to a slow reader that datagrams do not reach', async (t) => {
   const sim = await formed(t, { peers: 2 })
   const writer = sim.peers[0]!
