@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import t from 'tap'
+import { Differences } from '../../../lib/gossip/spread/differences.js'
 import { kindName } from '../../../lib/gossip/wire/message.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { bytesOf } from '../fixtures/members.js'
@@ -42,3 +43,12 @@ for (const kind of ['heartbeat', 'digest']) {
     t.equal(reader.get(writer, 'key'), 'value')
   })
 }
+
+t.test('logs keep their records only for a partner that can pull them', async (t) => {
+  const reported: number[] = []
+  const tables = { reported: ({ max }: { max: number }) => reported.push(max) }
+  const differences = new Differences({ tables, memberList: { self: { identity: { id: 1 } } } } as never)
+  for (const [max, additions] of [[], ['pulls']].entries())
+    differences.reportLag({ capabilities: { additions: new Set(additions) } } as never, { id: 2, max } as never, 0)
+  t.strictSame(reported, [1])
+})
