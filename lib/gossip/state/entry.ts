@@ -74,7 +74,7 @@ export function isShared(key: string): boolean {
  * `maxStateBytes`. Keys that hold users' data may not: escaped own keys, shared tables and presence.
  */
 export function isLibrarys(key: string): boolean {
-  return key.length === 0 || (key.charCodeAt(0) === 0 && !isShared(key) && key[1] !== '\0' && key[1] !== 'p')
+  return key === '' || (key.charCodeAt(0) === 0 && !isShared(key) && key[1] !== '\0' && key[1] !== 'p')
 }
 
 export function isPresence(key: string): boolean {
