@@ -2,13 +2,14 @@ import t from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
 import { present, releaseIn } from '../../../simulation/release.js'
 import { fileMs } from '../../fixtures/limits.js'
-import { releasedPackage, releases } from '../../fixtures/release.js'
-import { formed, range, throttle } from '../fixtures/narrow.js'
+import { firstRelease, releasedPackage, releases } from '../../fixtures/release.js'
+import { Arrivals, formed, range, runUntil, throttle } from '../fixtures/narrow.js'
 
 t.setTimeout(fileMs)
 
 const text = 'x'.repeat(1_000)
 const size = 4
+const lastWithoutPulls = releases.find(({ version }) => version === '1.6.0')!
 
 /** Counts the events of one incarnation that a peer has heard, or has reported as missed. */
 class Account {
@@ -39,8 +40,7 @@ class Account {
 }
 
 t.test('a rolling upgrade from the last release without pulls loses nothing in silence under overload', async (t) => {
-  const { commit } = releases.find(({ version }) => version === '1.6.0')!
-  const released = await releaseIn(await releasedPackage(commit))
+  const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
   const upgraded = new Set<number>()
   const sim = await formed(t, { peers: size, releaseOf: (index) => (upgraded.has(index) ? present : released) })
   throttle(sim, range(size), 100_000)
@@ -99,3 +99,25 @@ t.test('a rolling upgrade from the last release without pulls loses nothing in s
   for (const [index, row] of accounts.entries())
     t.strictSame(row.map(({ last }) => last).toSpliced(index, 1), said.toSpliced(index, 1))
 })
+
+for (const { version, commit } of [firstRelease, lastWithoutPulls]) {
+  t.test(`repairs are pushed for as long as a peer of ${version} lives, and pulled afterwards`, async (t) => {
+    const released = await releaseIn(await releasedPackage(commit))
+    const sim = await formed(t, { peers: 3, releaseOf: (index) => (index === 2 ? released : present) })
+    const [writer, reader, earlier] = sim.peers as [Telepathine, Telepathine, Telepathine]
+    const arrivals = new Arrivals(t)
+    const pullsOfRepair = async (prefix: string): Promise<number> => {
+      sim.partition([1])
+      await sim.run(5_000)
+      for (const i of range(100)) writer.set(`${prefix}${i}`, text)
+      await sim.run(2_000)
+      arrivals.clear()
+      sim.heal()
+      await runUntil(sim, () => reader.getRemote(writer.name, `${prefix}99`) !== undefined)
+      return arrivals.bytes({ peer: reader.name, kind: 'pull' })
+    }
+    t.equal(await pullsOfRepair('a'), 0)
+    await earlier.stop()
+    t.ok((await pullsOfRepair('b')) > 0)
+  })
+}
