@@ -1,8 +1,8 @@
-import type { Member } from '../membership/member.js'
+import { takesPulls, type Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
 import type { DigestEntry } from '../wire/digest.js'
 import { Message } from '../wire/message.js'
-import { takesPulls, writeOffer } from '../wire/pull.js'
+import { writeOffer } from '../wire/pull.js'
 import { behindMs } from './flow.js'
 import type { Outbox } from './outbox.js'
 
@@ -33,7 +33,7 @@ export class LagReports {
     const lead = this.#memberList.isSmall ? undefined : this.#leads.get(owner)
     if (lead === undefined || lead.version <= owner.maxVersion || now < lead.at + behindMs) return
     lead.at = now
-    if (!owner.isLive || !takesPulls(owner) || !takesPulls(this.#memberList.self)) return
+    if (!owner.isLive || !takesPulls(owner) || !this.#memberList.allPull) return
     this.#outbox.send('repair', owner, [writeOffer(this.#outbox.begin(Message.offer), 0, [owner], now)])
   }
 }

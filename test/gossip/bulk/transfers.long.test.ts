@@ -121,3 +121,17 @@ for (const { version, commit } of [firstRelease, lastWithoutPulls]) {
     t.ok((await pullsOfRepair('b')) > 0)
   })
 }
+
+t.test('a newcomer beside one peer of 1.6.0 joins as fast as in a cluster of that release', async (t) => {
+  const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
+  const joinMs = async (isEarlier: (index: number) => boolean): Promise<number> => {
+    const sim = await formed(t, { peers: 4, releaseOf: (index) => (isEarlier(index) ? released : present) })
+    for (const i of range(1_000)) sim.peers[i % 4]!.set(`k${i}`, text + text)
+    await sim.run(2_000)
+    const newcomer = sim.add()
+    throttle(sim, [4], 100_000)
+    return runUntil(sim, () => newcomer.isComplete)
+  }
+  const [before, mixed] = [await joinMs(() => true), await joinMs((index) => index === 3)]
+  t.ok(mixed < 1.05 * before, `${mixed} ms against ${before} ms`)
+})

@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict'
 import t from 'tap'
+import { defaultConfig } from '../../../lib/gossip/config.js'
+import { identify } from '../../../lib/gossip/identity.js'
+import { Member } from '../../../lib/gossip/membership/member.js'
 import { Differences } from '../../../lib/gossip/spread/differences.js'
 import { kindName } from '../../../lib/gossip/wire/message.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
@@ -44,11 +47,13 @@ for (const kind of ['heartbeat', 'digest']) {
   })
 }
 
-t.test('logs keep their records only for a partner that can pull them', async (t) => {
-  const reported: number[] = []
-  const tables = { reported: ({ max }: { max: number }) => reported.push(max) }
-  const differences = new Differences({ tables, memberList: { self: { identity: { id: 1 } } } } as never)
-  for (const [max, additions] of [[], ['pulls']].entries())
-    differences.reportLag({ capabilities: { additions: new Set(additions) } } as never, { id: 2, max } as never, 0)
-  t.strictSame(reported, [1])
+t.test('a broadcast of known entries delays a repair only beside an earlier release', async (t) => {
+  const isIncoming = (allPull: boolean): boolean => {
+    const member = new Member(identify('127.0.0.1:1', 1))
+    const parts = { config: defaultConfig, memberList: { allPull }, lagReports: { heard: () => undefined } }
+    const repeated = { member, gap: false, advanced: false, reached: 5, latest: 9 }
+    new Differences(parts as never).expectMore(repeated as never, 'stream', 0)
+    return member.isIncoming(1)
+  }
+  t.strictSame([isIncoming(true), isIncoming(false)], [false, true])
 })

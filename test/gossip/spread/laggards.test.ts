@@ -160,7 +160,7 @@ t.test('at most 64 members lag', async (t) => {
   const capabilities = { additions: new Set(['pulls']) }
   const members = range(100).map((i) => ({ name: `${i}`, isLive: true, capabilities, contact: { heldVersion: 1 } }))
   const named = (name: string) => members[Number(name)]
-  const memberList = { self: { capabilities }, liveCount: 100, named, members: () => members }
+  const memberList = { allPull: true, liveCount: 100, named }
   const laggards = new Laggards(memberList as never, undefined as never, { isOverrun: () => true } as never)
   for (const now of [0, 1_000]) for (const member of members) laggards.reported(member as never, now)
   t.strictSame([...laggards.current(1_000)], members.slice(0, 64))
