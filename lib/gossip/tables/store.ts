@@ -173,6 +173,10 @@ export class TableStore {
     return this.#tables.values()
   }
 
+  get tableCount(): number {
+    return this.#tables.size
+  }
+
   ofKind(kind: TableKind): ReadonlySet<Table> {
     return this.#byKind[kind] as Set<Table>
   }

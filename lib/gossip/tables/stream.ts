@@ -10,6 +10,7 @@
 import { Malformed, noBytes, type Reader, type Writer } from '../wire/bytes.js'
 import { keyBytesMax } from '../config.js'
 import { isShared } from '../state/entry.js'
+import { rowsOf } from '../state/numbering.js'
 import { nameBytesMax } from '../identity.js'
 import { lifetimeMsMax } from '../wire/records.js'
 import { Author } from './authors.js'
@@ -36,13 +37,17 @@ export interface TableSums {
 /** A question about an entry. */
 export type RowTest = (table: Table, row: number) => boolean
 
-/** Writes the entries of some buckets that a receiver lacks. The tables may change between two batches. */
+/**
+ * Writes the entries of some buckets that a receiver lacks. The tables may change between two batches. Later tables
+ * and keys are left out: if they come as fast as the link carries them, the repair would never end.
+ */
 export class EntryWriter {
   isDone = false
   readonly #store: TableStore
   readonly #buckets: Buckets
   readonly #leavesOut: RowTest
   readonly #tables: IterableIterator<Table>
+  #tablesLeft: number
   #current: { readonly table: Table; readonly rows: IterableIterator<number>; isNamed: boolean } | undefined
   readonly #authors = new Map<Author, number>()
 
@@ -51,6 +56,7 @@ export class EntryWriter {
     this.#buckets = buckets
     this.#leavesOut = leavesOut
     this.#tables = store.all()
+    this.#tablesLeft = store.tableCount
   }
 
   /** Writes entries until the writer has reached the length `end`. Returns the number of rows that it has looked at. */
@@ -81,8 +87,8 @@ export class EntryWriter {
   }
 
   #nextTable(): boolean {
-    const table = this.#tables.next().value as Table | undefined
-    this.#current = table && { table, rows: table.rows(), isNamed: false }
+    const table = this.#tablesLeft-- > 0 ? (this.#tables.next().value as Table | undefined) : undefined
+    this.#current = table && { table, rows: rowsOf(table, false), isNamed: false }
     return table !== undefined
   }
 

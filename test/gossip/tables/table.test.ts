@@ -120,7 +120,7 @@ t.test('a table behaves like a Map while it changes its form, also for iteration
   t.ok(Math.min(...counts) > 50, `tables grew, tables shrank and pools changed so often: ${counts.join(', ')}`)
 })
 
-t.test('a transfer brings each entry, although its tables change their form between the batches', async (t) => {
+t.test('a transfer brings each entry that it began with and no later one, while its tables change form', async (t) => {
   const [source, target] = [new Bench(), new Bench()]
   const [growing, shrinking] = [source.store.open('M', 'growing'), source.store.open('M', 'shrinking')]
   for (let i = 0; i < 20; i++) source.write(growing, `${i}`, i)
@@ -132,17 +132,16 @@ t.test('a transfer brings each entry, although its tables change their form betw
   t.strictSame(forms(), [true, false])
   for (let batch = 0; !entries.isDone; batch++) {
     if (batch === 10) for (let i = 20; i < 40; i++) source.write(growing, `${i}`, i)
+    if (batch === 20) source.write(source.store.open('M', 'later'), 'key', 1)
     if (batch === 80) source.pass(20_000)
     const writer = new Writer()
     entries.write(writer, 1, source.now)
     reader.read(new Reader(writer.take()), source.now)
   }
   t.strictSame(forms(), [false, true])
-  t.equal(target.store.sums.values, source.store.sums.values)
-  t.strictSame(
-    [...target.store.all()].map(({ size }) => size),
-    [40, 20],
-  )
+  const valuesOf = (table: Table) => Array.from(table.keys(source.now), (key) => [key, table.get(key, 0)?.record])
+  t.strictSame([...target.store.all()].map(valuesOf), [valuesOf(growing).slice(0, 20), valuesOf(shrinking)])
+  t.strictSame([growing.size, shrinking.size], [40, 20])
 })
 
 t.test('the rows of deleted tables are freed', async (t) => {
