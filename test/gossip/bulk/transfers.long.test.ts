@@ -135,3 +135,20 @@ t.test('a newcomer beside one peer of 1.6.0 joins as fast as in a cluster of tha
   const [before, mixed] = [await joinMs(() => true), await joinMs((index) => index === 3)]
   t.ok(mixed < 1.05 * before, `${mixed} ms against ${before} ms`)
 })
+
+t.test('a pull ends with its window when a peer of 1.6.0 joins', async (t) => {
+  const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
+  const sim = await formed(t, { peers: 1, releaseOf: (index) => (index === 2 ? released : present) })
+  const writer = sim.peers[0]!
+  for (const i of range(1_000)) writer.set(`k${i}`, text)
+  const arrivals = new Arrivals(t)
+  const reader = sim.add()
+  throttle(sim, [1], 100_000)
+  await sim.run(2_000)
+  t.ok(arrivals.bytes({ self: reader.name, kind: 'part' }) > 100_000)
+  sim.add()
+  await sim.run(2_000)
+  arrivals.clear()
+  await runUntil(sim, () => reader.getRemote(writer.name, 'k999') !== undefined)
+  t.equal(arrivals.bytes({ self: reader.name, kind: 'part' }), 0)
+})
