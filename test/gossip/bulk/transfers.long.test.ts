@@ -2,15 +2,16 @@ import t from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
 import { present, releaseIn } from '../../../simulation/release.js'
 import { fileMs } from '../../fixtures/limits.js'
-import { releasedPackage, releases } from '../../fixtures/release.js'
-import { formed, range, throttle } from '../fixtures/narrow.js'
+import { firstRelease, releasedPackage, releases } from '../../fixtures/release.js'
+import { Arrivals, formed, range, runUntil, throttle } from '../fixtures/narrow.js'
 
 t.setTimeout(fileMs)
 
 const text = 'x'.repeat(1_000)
 const size = 4
+const lastWithoutPulls = releases.find(({ version }) => version === '1.6.0')!
 
-/** Counts the events of one incarnation that a peer has heard, or was told that it missed. */
+/** Counts the events of one incarnation that a peer has heard, or has reported as missed. */
 class Account {
   #from = Infinity
   #last = 0
@@ -39,8 +40,7 @@ class Account {
 }
 
 t.test('a rolling upgrade from the last release without pulls loses nothing in silence under overload', async (t) => {
-  const { commit } = releases.find(({ version }) => version === '1.6.0')!
-  const released = await releaseIn(await releasedPackage(commit))
+  const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
   const upgraded = new Set<number>()
   const sim = await formed(t, { peers: size, releaseOf: (index) => (upgraded.has(index) ? present : released) })
   throttle(sim, range(size), 100_000)
@@ -98,4 +98,57 @@ t.test('a rolling upgrade from the last release without pulls loses nothing in s
   )
   for (const [index, row] of accounts.entries())
     t.strictSame(row.map(({ last }) => last).toSpliced(index, 1), said.toSpliced(index, 1))
+})
+
+for (const { version, commit } of [firstRelease, lastWithoutPulls]) {
+  t.test(`repairs are pushed for as long as a peer of ${version} lives, and pulled afterwards`, async (t) => {
+    const released = await releaseIn(await releasedPackage(commit))
+    const sim = await formed(t, { peers: 3, releaseOf: (index) => (index === 2 ? released : present) })
+    const [writer, reader, earlier] = sim.peers as [Telepathine, Telepathine, Telepathine]
+    const arrivals = new Arrivals(t)
+    const pullsOfRepair = async (prefix: string): Promise<number> => {
+      sim.partition([1])
+      await sim.run(5_000)
+      for (const i of range(100)) writer.set(`${prefix}${i}`, text)
+      await sim.run(2_000)
+      arrivals.clear()
+      sim.heal()
+      await runUntil(sim, () => reader.getRemote(writer.name, `${prefix}99`) !== undefined)
+      return arrivals.bytes({ peer: reader.name, kind: 'pull' })
+    }
+    t.equal(await pullsOfRepair('a'), 0)
+    await earlier.stop()
+    t.ok((await pullsOfRepair('b')) > 0)
+  })
+}
+
+t.test('a newcomer beside one peer of 1.6.0 joins as fast as in a cluster of that release', async (t) => {
+  const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
+  const joinMs = async (isEarlier: (index: number) => boolean): Promise<number> => {
+    const sim = await formed(t, { peers: 4, releaseOf: (index) => (isEarlier(index) ? released : present) })
+    for (const i of range(1_000)) sim.peers[i % 4]!.set(`k${i}`, text + text)
+    await sim.run(2_000)
+    const newcomer = sim.add()
+    throttle(sim, [4], 100_000)
+    return runUntil(sim, () => newcomer.isComplete)
+  }
+  const [before, mixed] = [await joinMs(() => true), await joinMs((index) => index === 3)]
+  t.ok(mixed < 1.05 * before, `${mixed} ms against ${before} ms`)
+})
+
+t.test('a pull ends with its window when a peer of 1.6.0 joins', async (t) => {
+  const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
+  const sim = await formed(t, { peers: 1, releaseOf: (index) => (index === 2 ? released : present) })
+  const writer = sim.peers[0]!
+  for (const i of range(1_000)) writer.set(`k${i}`, text)
+  const arrivals = new Arrivals(t)
+  const reader = sim.add()
+  throttle(sim, [1], 100_000)
+  await sim.run(2_000)
+  t.ok(arrivals.bytes({ self: reader.name, kind: 'part' }) > 100_000)
+  sim.add()
+  await sim.run(2_000)
+  arrivals.clear()
+  await runUntil(sim, () => reader.getRemote(writer.name, 'k999') !== undefined)
+  t.equal(arrivals.bytes({ self: reader.name, kind: 'part' }), 0)
 })

@@ -1,7 +1,8 @@
-import t from 'tap'
+import t, { type Test } from 'tap'
+import { Laggards } from '../../../lib/gossip/spread/laggards.js'
 import type { Telepathine } from '../../../lib/index.js'
-import type { Simulation } from '../../../simulation/index.js'
-import { long } from '../../fixtures/long.js'
+import { Simulation } from '../../../simulation/index.js'
+import { long, seeded } from '../../fixtures/long.js'
 import { Logged } from '../../peer/fixtures/logged.js'
 import { Arrivals, formed, kinds, range, runUntil, throttle } from '../fixtures/narrow.js'
 
@@ -52,6 +53,117 @@ long("a burst of map entries does not hold up the writer's later events at a slo
   }
   await runUntil(sim, () => slow.map('m').size === 3_000, 90_000)
   t.ok(delays.length === 100 && Math.max(...delays) < 6_000, `${delays.length} events, up to ${Math.max(...delays)} ms`)
+})
+
+interface Ticks {
+  readonly peers: number
+  readonly bytesPerSecond: number
+  /** The size of a map's entries, and how many are written at first and in each tick. */
+  readonly entries: { readonly bytes: number; readonly first?: number; readonly each?: number }
+  readonly ticks: number
+}
+
+/** Peer 0 writes a map. Each tick of 100 ms adds a count, a key and an event. Only the link of peer 1 is narrow. */
+async function tickBesideMap(t: Test, { peers, bytesPerSecond, entries, ticks }: Ticks) {
+  const sim = await formed(t, { peers, options: { logger: new Logged() } })
+  const [writer, slow] = sim.peers as [Telepathine, Telepathine]
+  const delays: number[] = []
+  slow.hear('tick', (at: number) => delays.push(sim.now() - at))
+  throttle(sim, [1], bytesPerSecond)
+  const map = writer.map('m')
+  const put = (count = 0): void => range(count).forEach(() => map.set(`k${map.size}`, text(entries.bytes)))
+  put(entries.first)
+  for (const tick of range(ticks)) {
+    put(entries.each)
+    writer.counter('c').add()
+    writer.set('tick', tick + 1)
+    writer.say('tick', sim.now(), 60_000)
+    await sim.run(100)
+  }
+  return { sim, writer, slow, delays }
+}
+
+/** `copied`: so many entries of the map arrive at least. The link cannot carry all of a burst within the stop. */
+const jointStops = {
+  'a burst of small entries': { peers: 4, bytesPerSecond: 50e3, entries: { bytes: 1e3, first: 1e3 }, copied: 350 },
+  'a burst of large entries': { peers: 4, bytesPerSecond: 100e3, entries: { bytes: 100e3, first: 10 }, copied: 8 },
+  'steady entries': { peers: 3, bytesPerSecond: 100e3, entries: { bytes: 20e3, each: 1 }, ticks: 40, copied: 40 },
+}
+
+for (const [name, { copied, ...rest }] of Object.entries(jointStops)) {
+  long(`all other peers stop while a reader lags behind ${name}, and it gets the later writes`, async (t) => {
+    const story = { ticks: 30, ...rest }
+    const { sim, writer, slow, delays } = await tickBesideMap(t, story)
+    await Promise.all(sim.peers.filter((peer) => peer !== slow).map((peer) => peer.stop()))
+    await sim.run(2_000)
+    const got = [delays.length, slow.getRemote(writer.name, 'tick'), slow.counter('c').value]
+    t.strictSame(got, [story.ticks, story.ticks, story.ticks])
+    t.ok(slow.map('m').size >= copied, `${slow.map('m').size} entries`)
+  })
+}
+
+t.test('events pass large entries of a map as soon as those have left the log', async (t) => {
+  const story = { peers: 4, bytesPerSecond: 50e3, entries: { bytes: 100e3, first: 8 }, ticks: 30 }
+  const { delays } = await tickBesideMap(t, story)
+  t.ok(delays.length > 25 && Math.max(...delays) < 2_500, `${delays.length} events, up to ${Math.max(...delays)} ms`)
+})
+
+seeded('after a short outage, events do not overtake the entries of a map before them', 6, async (t, seed) => {
+  const sim = await formed(t, { peers: 3, seed })
+  const [writer, , reader] = sim.peers as [Telepathine, Telepathine, Telepathine]
+  const found: boolean[] = []
+  let serial = 0
+  writer.every(20, () => {
+    writer.map('m').set(`k${++serial}`, text(120))
+    writer.say('written', `k${serial}`)
+  })
+  reader.hear('written', (key: string) => found.push(reader.map('m').has(key)))
+  sim.partition([2])
+  await sim.run(1_500)
+  sim.heal()
+  await sim.run(1_500)
+  t.ok(found.length > 140 && found.every(Boolean), `seed ${seed}: ${found.filter(Boolean).length} of ${found.length}`)
+})
+
+t.test('two distant writers of a map stop together within seven round trips', async (t) => {
+  const sim = await formed(t, { peers: 3, latencyMs: [100, 101] })
+  const writers = sim.peers.slice(0, 2)
+  for (const writer of writers) for (const i of range(100)) writer.map('m').set(`${writer.name} ${i}`, text(200))
+  const start = sim.now()
+  await Promise.all(writers.map((writer) => writer.stop()))
+  t.ok(sim.now() - start < 7 * 200, `${sim.now() - start} ms`)
+  t.equal(sim.peers[2]!.map('m').size, 200)
+})
+
+long('a large entry of a map is mostly pulled to its end, and not fetched again with the tables', async (t) => {
+  const arrivals = new Arrivals(t)
+  for (const i of range(6)) {
+    const sim = await formed(t, { peers: 6, seed: i + 1 })
+    throttle(sim, [1], 250_000)
+    sim.peers[0]!.map('m').set('large', text(1.5e6))
+    await runUntil(sim, () => sim.peers[1]!.map('m').size === 1)
+  }
+  const [pulled, fetched] = [arrivals.bytes({ kind: 'part' }), arrivals.bytes({ kind: 'table' })]
+  t.ok(fetched < pulled, `${pulled} bytes pulled, ${fetched} fetched with the tables`)
+})
+
+long('a map is repaired while a long log of events is being pulled', async (t) => {
+  const sim = await formed(t, { peers: 3 })
+  const [writer, slow] = sim.peers as [Telepathine, Telepathine]
+  throttle(sim, [1], 100_000)
+  for (const _ of range(600)) writer.say('row', text(5_000), 60_000)
+  writer.map('m').set('behind the events', 1)
+  await t.resolves(runUntil(sim, () => slow.map('m').size === 1, 15_000))
+})
+
+t.test('at most 64 members lag', async (t) => {
+  const capabilities = { additions: new Set(['pulls']) }
+  const members = range(100).map((i) => ({ name: `${i}`, isLive: true, capabilities, contact: { heldVersion: 1 } }))
+  const named = (name: string) => members[Number(name)]
+  const memberList = { allPull: true, liveCount: 100, named }
+  const laggards = new Laggards(memberList as never, undefined as never, { isOverrun: () => true } as never)
+  for (const now of [0, 1_000]) for (const member of members) laggards.reported(member as never, now)
+  t.strictSame([...laggards.current(1_000)], members.slice(0, 64))
 })
 
 long('relays leave a laggard out too, and no other peer', async (t) => {
@@ -129,6 +241,67 @@ for (const readers of [1, 3]) {
     for (const tally of tallies) t.strictSame(tally, { heard: 1_200, missed: 0 })
   })
 }
+
+long('broadcasts do not keep a pull waiting while its receiver cannot use them', async (t) => {
+  for (const i of range(4)) {
+    const sim = await formed(t, { peers: 2, seed: i + 1, latencyMs: [10, 12] })
+    const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+    throttle(sim, [1], 250_000)
+    let [heard, hasRoom] = [0, true]
+    reader.hear('row', () => heard++)
+    writer.on('drain', () => (hasRoom = true))
+    writer.every(66, () => (hasRoom &&= writer.say('row', text(50_000))))
+    await sim.run(1_000)
+    // The reader is taken for dead, and so misses broadcasts.
+    sim.pause(1, 4_000)
+    await sim.run(8_000)
+    const before = heard
+    await sim.run(10_000)
+    t.ok(heard - before >= 10, `seed ${i + 1}: ${heard - before} events`)
+  }
+})
+
+long('a stop hands over a burst of map entries that takes most of its time', async (t) => {
+  for (const i of range(4)) {
+    const sim = new Simulation({ peers: 2, seed: i + 1, latencyMs: [10, 12] })
+    const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+    await sim.run(1_600)
+    throttle(sim, [1], 1e6)
+    for (const key of range(130)) writer.map('m').set(`k${key}`, text(50_000))
+    await sim.run(300)
+    await writer.stop()
+    t.equal(reader.map('m').size, 130, `seed ${i + 1}`)
+  }
+})
+
+long('a reader does not pull from a writer what its broadcasts are bringing in order', async (t) => {
+  const arrivals = new Arrivals(t)
+  for (const i of range(4)) {
+    const sim = await formed(t, { peers: 2, seed: i + 1, latencyMs: [40, 50] })
+    throttle(sim, [1], 100_000)
+    const { tallies } = heedDrain(sim, 55)
+    await runUntil(sim, () => tallies[0]!.heard === 55)
+  }
+  t.ok(arrivals.bytes({ kind: 'part' }) < 0.05 * 4 * 55 * 20_000, `${arrivals.bytes({ kind: 'part' })} bytes`)
+})
+
+t.test('a writer that stops sends the rest of its log without windows', async (t) => {
+  const sim = await formed(t, { peers: 2, latencyMs: [40, 50] })
+  const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+  sim.partition([1])
+  await sim.run(6_000)
+  for (const i of range(100)) writer.set(`k${i}`, text(10_000))
+  await sim.run(100)
+  sim.heal()
+  throttle(sim, [1], 200_000)
+  await runUntil(sim, () => reader.getRemote(writer.name, 'k0') !== undefined)
+  const arrivals = new Arrivals(t)
+  let count = 0
+  reader.on('set', (_, key) => (count = Number(key.slice(1)) + 1))
+  await writer.stop()
+  t.equal(count, 100)
+  t.ok(arrivals.bytes({ kind: 'pull' }) < 100, `${arrivals.bytes({ kind: 'pull' })} bytes of pulls`)
+})
 
 long('small writes do not pile up in the connection to a slow reader that datagrams do not reach', async (t) => {
   const sim = await formed(t, { peers: 2 })
