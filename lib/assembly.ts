@@ -116,17 +116,11 @@ export class Assembly implements LifecycleSteps, SharingPeer {
         announcer.announceIn('peer', 'rejected', rejection)
       },
     )
-    this.refusals = new SeedRefusals(gossip, clock, seeds)
-    this.counters = new Counters({ gossip, transport, clock, rejections: this.rejections })
+    const { view } = gossip
+    const refusals = (this.refusals = new SeedRefusals(view, clock, seeds))
+    this.counters = new Counters({ view, transport, clock, rejections: this.rejections })
     this.host = this.#createHost(transport)
-    const state = (this.state = new ClusterState({
-      gossip,
-      clock,
-      metadata,
-      seeds,
-      refusals: this.refusals,
-      rejected,
-    }))
+    const state = (this.state = new ClusterState({ view, clock, metadata, seeds, refusals, rejected }))
     this.delivery = new Delivery({
       announcer,
       reporter,
@@ -182,11 +176,11 @@ export class Assembly implements LifecycleSteps, SharingPeer {
 
   flushAtExit(exiting: ReadonlySet<string>): ExitLoss | undefined {
     const { gossip, host } = this
-    const hasPeers = gossip.peers('live').length > 0
+    const hasPeers = gossip.view.peers('live').length > 0
     const unsent = hasPeers ? host.unsent.flushAtExit(exiting) : undefined
     if (!this.earlyEvents.isEmpty) return 'events'
-    const isJoining = gossip.hasSeeds && !gossip.hasJoined
-    if (isJoining && gossip.lastWrites.eventVersion > 0 && gossip.hasUnsharedWrites) return 'events'
+    const isJoining = gossip.seeds.hasAny && !gossip.view.hasJoined
+    if (isJoining && gossip.lastWrites.eventVersion > 0 && gossip.view.hasUnsharedWrites) return 'events'
     if ((hasPeers && !isJoining) || !host.isUnshared(this.#name)) return unsent
     return isJoining ? 'writes' : 'unshared'
   }
@@ -207,7 +201,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     })
     const now = this.clock.now()
     for (const { name, data, expiresAt, forNewcomers } of this.earlyEvents.take(now)) {
-      this.gossip.say(name, data, expiresAt - now, false, now, forNewcomers)
+      this.gossip.say(name, data, expiresAt - now, 'at once', now, forNewcomers)
     }
     this.host.kick()
     this.#port = parseAddress(this.#name).port
@@ -228,7 +222,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     this.peerPort.startCancelled()
     const hasEvents = this.earlyEvents.names.some((name) => !gossip.lastWrites.isLayerKey(name))
     // An incarnation that is still leaving hands over the writes, or reports them.
-    const hasWrites = !this.#hasRun && gossip.hasUnsharedWrites
+    const hasWrites = !this.#hasRun && gossip.view.hasUnsharedWrites
     // At the end of the stop, a `process.exit()` could come before Node.js prints the warning.
     if ((hasEvents || hasWrites) && host.mayFindPeers(this.#name)) reportCancelledStart(this.#name, this.reporter)
   }
@@ -304,7 +298,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     // In virtual time the diagnosis runs only for a logger or HTTP, so that it does not change other simulations.
     if (!peerPort.isReal && !settings.http && !settings.logger) return
     const diagnosis = new Diagnosis({
-      gossip,
+      view: gossip.view,
       transport,
       clock,
       pulse: this.#pulse,

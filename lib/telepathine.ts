@@ -169,7 +169,7 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
    */
   get isComplete(): boolean {
     const { lifecycle, gossip, refusals } = this.#parts
-    return lifecycle.isRunning && gossip.isComplete && !(gossip.isFounder && refusals.obstacle !== undefined)
+    return lifecycle.isRunning && gossip.view.isComplete && !(gossip.view.isFounder && refusals.obstacle !== undefined)
   }
 
   /**
@@ -177,7 +177,7 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
    * members, and it keeps dialling its seeds afterwards. "Founding a cluster" in `docs/state.md` has the times.
    */
   get isFounder(): boolean {
-    return this.isComplete && this.#parts.gossip.isFounder
+    return this.isComplete && this.#parts.gossip.view.isFounder
   }
 
   /**
@@ -254,12 +254,12 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   get<T = unknown, Key extends NameIn<S, 'keys'> = NameIn<S, 'keys'>>(
     key: NameArgument<S, 'keys', Key>,
   ): ValueIn<S, 'keys', Key, T> | undefined {
-    return this.#parts.state.read(this.#parts.gossip.name, key) as ValueIn<S, 'keys', Key, T> | undefined
+    return this.#parts.state.read(this.#parts.gossip.view.name, key) as ValueIn<S, 'keys', Key, T> | undefined
   }
 
   /** The keys of this peer. */
   keys(): string[] {
-    return this.#parts.state.keys(this.#parts.gossip.name)
+    return this.#parts.state.keys(this.#parts.gossip.view.name)
   }
 
   /** The value of another peer's key, from the local copy; undefined for an unknown peer or key. */
@@ -279,24 +279,24 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   *entries(peer: string = this.#parts.name): IterableIterator<[key: string, value: unknown]> {
     const { gossip, clock, state } = this.#parts
     for (const key of this.getRemoteKeys(peer)) {
-      const bytes = gossip.get(this.#idOf(peer), storedKey(key), clock.now())?.value
+      const bytes = gossip.view.get(this.#idOf(peer), storedKey(key), clock.now())?.value
       if (bytes) yield [key, state.read(this.#idOf(peer), key)]
     }
   }
 
   /** Names of all other known peers, live and dead. */
   allPeers(): string[] {
-    return this.#parts.gossip.peers('all')
+    return this.#parts.gossip.view.peers('all')
   }
 
   /** Names of the other live peers. */
   livePeers(): string[] {
-    return this.#parts.gossip.peers('live')
+    return this.#parts.gossip.view.peers('live')
   }
 
   /** Names of the other peers that failed or left and are not forgotten yet. */
   deadPeers(): string[] {
-    return this.#parts.gossip.peers('dead')
+    return this.#parts.gossip.view.peers('dead')
   }
 
   /**
@@ -306,7 +306,7 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   addPeer(address: string): boolean {
     const { host, name, lifecycle, gossip } = this.#parts
     const isNew = host.seeds.add(address, name)
-    if (lifecycle.isRunning && !gossip.hasJoined) lifecycle.joinsAgain()
+    if (lifecycle.isRunning && !gossip.view.hasJoined) lifecycle.joinsAgain()
     return isNew
   }
 
@@ -351,10 +351,10 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
     const { settings, clock, gossip, earlyEvents, counters, delivery, host, peerPort } = this.#parts
     const bytes = encodeValue(data, settings.maxValueBytes)
     const now = clock.now()
-    if (!gossip.isMember) {
+    if (!gossip.view.isMember) {
       earlyEvents.add({ name: event, expiresAt: now + durationMS, forNewcomers: newcomers }, bytes)
     }
-    const room = gossip.say(event, bytes, durationMS, buffer, now, newcomers)
+    const room = gossip.say(event, bytes, durationMS, buffer ? 'may wait' : 'at once', now, newcomers)
     counters.own.say++
     if (!room) delivery.backpressure('held')
     host.kick()
@@ -560,12 +560,12 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
    * @internal
    */
   protected viewOf(peer: string): PeerView | undefined {
-    return this.#parts.gossip.peer(this.#idOf(peer))
+    return this.#parts.gossip.view.peer(this.#idOf(peer))
   }
 
   /** Own keys can be read under the peer's name before that is final. */
   #idOf(peer: string): string {
-    return peer === this.#parts.name ? this.#parts.gossip.name : peer
+    return peer === this.#parts.name ? this.#parts.gossip.view.name : peer
   }
 
   #timeLeft(expiresAt: number | undefined): number | undefined {

@@ -6,6 +6,7 @@ import { Gossip } from '../lib/gossip/gossip.js'
 import { happens, seededRandom } from '../lib/common/pure/random.js'
 import { Telepathine } from '../lib/telepathine.js'
 import { Dispatcher } from '../lib/work/index.js'
+import { withEarlierNames, withPresentNames } from './earlier-names.js'
 
 /** The classes of one release that simulated peers use. */
 export interface Release {
@@ -15,33 +16,25 @@ export interface Release {
   readonly defaultConfig: typeof defaultConfig
 }
 
-/** The release in these sources. */
-export const present: Release = withBothNames({ Telepathine, Dispatcher, Gossip, defaultConfig })
+/** The release in these sources. Other releases' simulators load it too. */
+export const present: Release = { Telepathine, Dispatcher, Gossip: withEarlierNames(Gossip), defaultConfig }
 
 /** Offset from the seed of the run to the seed that distributes the releases. */
 const releaseSeed = 2 ** 41
 
 /** Loads a release from the folder of its built package. */
 export async function releaseIn(folder: string): Promise<Release> {
+  const release = await classesIn(folder)
+  return { ...release, Gossip: withPresentNames(release.Gossip) }
+}
+
+async function classesIn(folder: string): Promise<Release> {
   const load = (file: string): Promise<object> => import(pathToFileURL(resolve(folder, 'dist', file)).href)
   // this file, in packages that are bundled
   const bundled = 'simulation/release.js'
-  if (existsSync(resolve(folder, 'dist', bundled))) {
-    return withBothNames(((await load(bundled)) as { present: Release }).present)
-  }
+  if (existsSync(resolve(folder, 'dist', bundled))) return ((await load(bundled)) as { present: Release }).present
   const files = ['lib/telepathine.js', 'lib/work/index.js', 'lib/gossip/gossip.js', 'lib/gossip/config.js']
-  return withBothNames(Object.assign({}, ...(await Promise.all(files.map(load)))) as Release)
-}
-
-/** Up to 1.5.0, two methods of `Gossip` have other names. Either release's simulator can load the other's class. */
-function withBothNames(release: Release): Release {
-  class Machine extends release.Gossip {}
-  const methods = Machine.prototype as unknown as Record<string, unknown>
-  for (const [name, former] of Object.entries({ takeEffects: 'drain', planWake: 'nextWake' })) {
-    if (name in methods) methods[former] = methods[name]
-    else methods[name] = methods[former]
-  }
-  return { ...release, Gossip: Machine }
+  return Object.assign({}, ...(await Promise.all(files.map(load)))) as Release
 }
 
 /** Selects the release that a peer runs from this epoch of its machine on. */

@@ -34,7 +34,7 @@ class Pair {
   constructor() {
     this.a.start(names[0], began, this.now, { hasNewPort: true })
     this.b.start(names[1], began + 1, this.now)
-    this.b.join(names[0])
+    this.b.seeds.add(names[0])
   }
 
   /** Lets both act, until neither has more to say; gives what was sent. */

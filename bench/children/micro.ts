@@ -217,7 +217,7 @@ function formCluster(count: number): { peers: Gossip[]; now: number; deliver(): 
           for (const { to, via, parts } of peer.takeEffects().sends) {
             isMoving = true
             messages++
-            byName.get(to)?.receive(Buffer.concat(parts), via, peer.name, cluster.now)
+            byName.get(to)?.receive(Buffer.concat(parts), via, peer.view.name, cluster.now)
           }
         }
       }
@@ -225,14 +225,15 @@ function formCluster(count: number): { peers: Gossip[]; now: number; deliver(): 
     },
   }
   for (const [n, peer] of cluster.peers.entries()) peer.start(nameOf(n), 1_700_000_000_000 + n, cluster.now)
-  const byName = new Map(cluster.peers.map((peer) => [peer.name, peer]))
-  for (const peer of cluster.peers.slice(1)) peer.join(nameOf(0))
+  const byName = new Map(cluster.peers.map((peer) => [peer.view.name, peer]))
+  for (const peer of cluster.peers.slice(1)) peer.seeds.add(nameOf(0))
   for (let i = 0; i < 400; i++) {
     cluster.now += 10
     for (const peer of cluster.peers) if (peer.planWake() <= cluster.now) peer.tick(cluster.now)
     cluster.deliver()
   }
-  if (cluster.peers.some((peer) => peer.peers('live').length !== count - 1)) throw new Error('not all know each other')
+  if (cluster.peers.some((peer) => peer.view.peers('live').length !== count - 1))
+    throw new Error('not all know each other')
   return cluster
 }
 

@@ -124,7 +124,7 @@ export class Host {
     await this.#nextIncarnation()
     gossip.prepare(this.#incarnation, clock.now())
     if (gossip.hasTasks) await this.#finishTasks()
-    const { cluster, udp, maxDatagramBytes, maxFrameBytes } = gossip.config
+    const { cluster, udp, maxDatagramBytes, maxFrameBytes } = gossip.view.config
     const limits = { maxDatagramBytes, maxFrameBytes }
     const options: OpenOptions = { port, address, bind, addressMap, security, cluster, udp, ...limits }
     const bound = await outsideRequest(() => transport.open(options, this.#handlers())).catch((error: unknown) => {
@@ -176,14 +176,14 @@ export class Host {
     const left = deferred()
     this.#hasLeft = left.resolve
     this.#perform()
-    if (gossip.unconfirmed === undefined) await awaited(clock, left.promise)
+    if (gossip.view.unconfirmed === undefined) await awaited(clock, left.promise)
     // Events that wait must be delivered before the logs are dropped; see `Gossip.unheard`.
     if (gossip.hasTasks) await this.#finishTasks()
-    const unconfirmed = gossip.unconfirmed ?? []
+    const unconfirmed = gossip.view.unconfirmed ?? []
     if (unconfirmed.length === 0 && this.isUnshared(name)) unshared()
     this.#hasLeft = undefined
     this.#knownPeers = this.#peersToRejoin()
-    this.#incarnation = Math.max(this.#incarnation, gossip.incarnation)
+    this.#incarnation = Math.max(this.#incarnation, gossip.view.incarnation)
     gossip.leave(clock.now())
     this.#perform()
     this.#running = false
@@ -205,7 +205,7 @@ export class Host {
   /** Whether the last write has reached no peer, although the seeds name a peer other than `name`. */
   isUnshared(name: string): boolean {
     const { gossip } = this.#parts
-    return gossip.hasUnsharedWrites && this.seeds.namesOther(name, gossip.seedAddresses)
+    return gossip.view.hasUnsharedWrites && this.seeds.namesOther(name, gossip.view.seedAddresses)
   }
 
   /** Whether a start could find a peer other than `name`. Only the start reads a seed function or a snapshot. */
@@ -237,10 +237,10 @@ export class Host {
   /** Closes the TCP port ahead of a stop. No peer can dial this one then, so it stays connected to all of them. */
   async stopListening(): Promise<void> {
     const { gossip, transport, clock } = this.#parts
-    if (!gossip.isMember || transport.stopListening === undefined) return
+    if (!gossip.view.isMember || transport.stopListening === undefined) return
     this.#isListening = false
     gossip.publishClosedPort(clock.now())
-    transport.keep(gossip.peers('live'))
+    transport.keep(gossip.view.peers('live'))
     this.kick()
     await transport.stopListening()
   }
@@ -278,9 +278,9 @@ export class Host {
   /** Whether the process of a silent peer may still run. False if the transport cannot find out. */
   async mayRun(peer: string): Promise<boolean> {
     const { gossip, transport } = this.#parts
-    const isLive = (): boolean => ['alive', 'suspect'].includes(gossip.peer(peer)?.state ?? '')
+    const isLive = (): boolean => ['alive', 'suspect'].includes(gossip.view.peer(peer)?.state ?? '')
     const accepts = await (transport.mayRun?.(peer, isLive) ?? transport.reaches?.(peer))?.catch(() => false)
-    return accepts === true || (this.#connected.has(peer) && gossip.hasClosedPort(peer))
+    return accepts === true || (this.#connected.has(peer) && gossip.view.hasClosedPort(peer))
   }
 
   /** Ticks the machine soon, after a command or a timer. Several calls in one turn of the event loop cause one tick. */
@@ -323,7 +323,7 @@ export class Host {
   }
 
   #peersToRejoin(): readonly string[] {
-    const live = this.#running ? this.#parts.gossip.peers('live') : []
+    const live = this.#running ? this.#parts.gossip.view.peers('live') : []
     return live.length > 0 ? live : this.#knownPeers
   }
 
@@ -347,20 +347,20 @@ export class Host {
         else if (this.#running) owner.frame(bytes, from)
       },
       linkUp: (peer) => {
-        feed((now) => gossip.linkUp(peer, now))
+        feed((now) => gossip.connections.linkUp(peer, now))
         if (this.#running) owner.linkUp(peer)
         this.#connected.add(peer)
       },
       linkDown: (peer, given) => {
         // If a peer has closed its port, only the end of an open connection shows that its process is gone.
         const wasConnected = this.#connected.delete(peer)
-        const how = given === 'refused' && !wasConnected && gossip.hasClosedPort(peer) ? 'unreachable' : given
-        feed((now) => gossip.linkDown(peer, how, now))
+        const how = given === 'refused' && !wasConnected && gossip.view.hasClosedPort(peer) ? 'unreachable' : given
+        feed((now) => gossip.connections.linkDown(peer, how, now))
         if (this.#running) owner.linkDown(peer, how)
       },
-      unanswered: (peer, ms) => feed((now) => gossip.unanswered(peer, ms, now)),
+      unanswered: (peer, ms) => feed((now) => gossip.connections.unanswered(peer, ms, now)),
       drained: (peer) => {
-        feed((now) => gossip.backlog(peer, transport.backlog(peer), now))
+        feed((now) => gossip.connections.backlog(peer, transport.backlog(peer), now))
         if (this.#running) owner.drained(peer)
       },
       rejected: (from: string, reason: string, cause?: RejectionCause) =>
@@ -387,12 +387,12 @@ export class Host {
       const { links, drops, sends, notices } = gossip.takeEffects()
       if (this.#isListening) {
         if (links) transport.keep(links)
-      } else if (links || notices.some(isOfMembership)) transport.keep(gossip.peers('live'))
+      } else if (links || notices.some(isOfMembership)) transport.keep(gossip.view.peers('live'))
       for (const peer of drops) if (!this.#connected.has(peer) || owner.keepsLink?.(peer) !== true) this.drop(peer)
       for (const { to, via, parts } of sends) {
         if (sent.hasSubscribers) this.#publish(sent, to, via, parts)
         if (via === 'datagram') transport.sendDatagram(to, parts)
-        else gossip.backlog(to, transport.sendFrame(to, parts), clock.now())
+        else gossip.connections.backlog(to, transport.sendFrame(to, parts), clock.now())
       }
       this.unsent.sent(sends)
       if (this.#snapshot && notices.some(isOfMembership)) this.#snapshot.touch()
@@ -400,14 +400,14 @@ export class Host {
     } finally {
       // Also after an exception: otherwise this peer would never perform an effect again.
       this.#performing = false
-      if (this.#hasLeft !== undefined && gossip.unconfirmed !== undefined) this.#hasLeft()
+      if (this.#hasLeft !== undefined && gossip.view.unconfirmed !== undefined) this.#hasLeft()
       if (this.#running) this.#arm(wake ?? gossip.planWake())
     }
   }
 
   #publish(channel: typeof sent, peer: string, via: Send['via'], parts: readonly Uint8Array[]): void {
     const bytes = parts.reduce((sum, part) => sum + part.length, 0)
-    channel.publish({ self: this.#parts.gossip.name, peer, kind: kindName(parts[0]), via, bytes })
+    channel.publish({ self: this.#parts.gossip.view.name, peer, kind: kindName(parts[0]), via, bytes })
   }
 
   /** Sets the timer to the machine's next wake. */

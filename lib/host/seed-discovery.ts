@@ -36,7 +36,7 @@ export class SeedDiscovery {
   /** Sets the seeds that the peer was made with. */
   give(seeds: readonly string[] | SeedFunction): void {
     this.#seeds.give(seeds)
-    if (this.#seeds.hasFunction) this.#parts.gossip.expectSeedFunction()
+    if (this.#seeds.hasFunction) this.#parts.gossip.seeds.expectFunction()
   }
 
   /** Adds a seed of the peer `name`. Returns false if it is its own address, or that of a known peer. */
@@ -45,12 +45,12 @@ export class SeedDiscovery {
     const address = this.#seeds.add(seed)
     if (this.#seeds.isOwn(address, name)) return false
     this.#lookups?.follow(address)
-    const state = gossip.peer(address)?.state
+    const state = gossip.view.peer(address)?.state
     if (state === 'alive' || state === 'suspect') return false
     const isRunning = this.#lookups !== undefined
     if (!isRunning) return true
     // A stopped peer is dialled too, because it may have restarted without knowing any other peer.
-    const added = gossip.join(address, true, clock.now())
+    const added = gossip.seeds.add(address, 'added', clock.now())
     this.#parts.kick()
     return added && state === undefined
   }
@@ -65,14 +65,15 @@ export class SeedDiscovery {
   start(name: string, knownPeers: readonly string[]): void {
     const { gossip, transport, clock } = this.#parts
     const seeds = this.#seeds
-    for (const seed of new Set([...seeds.of(name), ...knownPeers])) gossip.join(seed, !seeds.isGiven(seed))
+    for (const seed of new Set([...seeds.of(name), ...knownPeers]))
+      gossip.seeds.add(seed, seeds.isGiven(seed) ? 'given' : 'added')
     const busy = { names: false, function: false }
     const setBusy = (kind: keyof typeof busy, isBusy: boolean): void => {
       busy[kind] = isBusy
-      gossip.isLookingUp = busy.names || busy.function
+      gossip.seeds.isLookingUp = busy.names || busy.function
     }
     const found = (seed: string, addresses: readonly string[]): void => {
-      gossip.listSeed(seed, addresses, clock.now())
+      gossip.seeds.list(seed, addresses, clock.now())
       this.#parts.kick()
     }
     this.#lookups = new SeedLookups({
@@ -80,8 +81,8 @@ export class SeedDiscovery {
       seeds,
       transport,
       clock,
-      isLive: (peer) => gossip.peer(peer)?.state === 'alive',
-      isJoined: (address) => gossip.isJoined(address),
+      isLive: (peer) => gossip.view.peer(peer)?.state === 'alive',
+      isJoined: (address) => gossip.view.isJoined(address),
       busy: (isBusy) => setBusy('names', isBusy),
       found,
     })
@@ -122,12 +123,12 @@ export class SeedDiscovery {
 
   /** Addresses to join through, except the own. They include those that the seed function lists. */
   addresses(): string[] {
-    return [...new Set([...this.#seeds.of(this.#parts.gossip.name), ...(this.#calls?.listed ?? [])])]
+    return [...new Set([...this.#seeds.of(this.#parts.gossip.view.name), ...(this.#calls?.listed ?? [])])]
   }
 
   /** The addresses that a seed stands for: those of its host name, otherwise the seed itself. */
   addressesOf(seed: string): readonly string[] {
-    const isPeer = this.#parts.gossip.peer(seed) !== undefined
+    const isPeer = this.#parts.gossip.view.peer(seed) !== undefined
     return isPeer ? [seed] : (this.#lookups?.addressesOf(seed) ?? [seed])
   }
 

@@ -20,8 +20,8 @@ export class UnsentLog {
 
   constructor(parts: UnsentLogParts) {
     const { gossip, transport } = (this.#parts = parts)
-    this.events = new UnsentWrites(gossip, transport, () => gossip.lastWrites.eventVersion)
-    this.#writes = new UnsentWrites(gossip, transport, () => gossip.lastWrites.losableVersion)
+    this.events = new UnsentWrites(gossip.view, transport, () => gossip.lastWrites.eventVersion)
+    this.#writes = new UnsentWrites(gossip.view, transport, () => gossip.lastWrites.losableVersion)
   }
 
   /** The transport has got these messages. */
@@ -44,7 +44,7 @@ export class UnsentLog {
   flushAtExit(exiting: ReadonlySet<string>): 'events' | 'writes' | undefined {
     const { gossip, transport, clock, links } = this.#parts
     if (transport.flushAtExit === undefined) return this.#markForExit()(false)
-    if (gossip.peers('live').every((peer) => exiting.has(peer))) return undefined
+    if (gossip.view.peers('live').every((peer) => exiting.has(peer))) return undefined
     for (const peer of exiting) links.drop(peer)
     const loss = this.#markForExit()
     const { sends, plan } = gossip.flushAtExit((peer) => links.isConnected(peer), clock.now())

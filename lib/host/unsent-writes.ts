@@ -1,10 +1,10 @@
 import type { Send } from '../gossip/effects.js'
-import type { Gossip } from '../gossip/gossip.js'
+import type { GossipView } from '../gossip/views.js'
 import type { Transport } from '../net/transport.js'
 
 /** Follows the program's writes of one kind from the own log until the system has taken their messages. */
 export class UnsentWrites {
-  readonly #gossip: Gossip
+  readonly #view: GossipView
   readonly #transport: Transport
   readonly #latest: () => number
   /** By peer: whether its latest message with such writes still waits in the transport. */
@@ -13,15 +13,15 @@ export class UnsentWrites {
   #sentVersion = 0
 
   /** @param latest returns the version of the latest such write, or 0 */
-  constructor(gossip: Gossip, transport: Transport, latest: () => number) {
+  constructor(view: GossipView, transport: Transport, latest: () => number) {
     this.#latest = latest
-    this.#gossip = gossip
+    this.#view = view
     this.#transport = transport
   }
 
   /** The transport has got these messages. */
   sent(sends: readonly Send[]): void {
-    const { sentVersion } = this.#gossip
+    const { sentVersion } = this.#view
     const hasWrites = this.#sentVersion < sentVersion && this.#sentVersion < this.#latest()
     this.#sentVersion = sentVersion
     if (!hasWrites) return
@@ -65,7 +65,7 @@ export class UnsentWrites {
 
   #prune(): void {
     for (const [peer, waits] of this.#waiting) {
-      const state = waits() ? this.#gossip.peer(peer)?.state : undefined
+      const state = waits() ? this.#view.peer(peer)?.state : undefined
       if (state !== 'alive' && state !== 'suspect') this.forget(peer)
     }
   }

@@ -188,7 +188,7 @@ const returnMs = 1_000
 
 /** What {@link Tracked} uses of its peer. */
 export interface TrackedParts {
-  readonly gossip: Pick<Gossip, 'get' | 'set' | 'delete'>
+  readonly gossip: Pick<Gossip, 'view' | 'set' | 'delete'>
   /** Name of this peer. */
   name(): string
   now(): number
@@ -315,7 +315,7 @@ export class Tracked {
   *#joinAll(stay: PeerEntries, keys: readonly string[]): Steps {
     const { gossip, now } = this.#parts
     for (const key of keys) {
-      const value = gossip.get(stay.peer, key, now())?.value
+      const value = gossip.view.get(stay.peer, key, now())?.value
       if (value !== undefined) this.#join(stay, key, value)
       yield
     }

@@ -205,7 +205,7 @@ export class SharedTables {
   #stampToExceed(table: Table, key: string): number {
     const row = table.find(key)
     // The step differs by peer, so that two concurrent writes rarely get the same stamp.
-    return (row < 0 ? table.floor : table.stampAt(row)) + defaultSteps + (hash32(this.peer.gossip.name, 0) & 0x3ff)
+    return (row < 0 ? table.floor : table.stampAt(row)) + defaultSteps + (hash32(this.peer.gossip.view.name, 0) & 0x3ff)
   }
 
   #share(table: Table, key: string, record: BorrowedBytes, ttlMs: number | undefined): boolean {
@@ -227,7 +227,7 @@ export class SharedTables {
   }
 
   /** Decodes a value; undefined if that is impossible. */
-  decode(record: BorrowedBytes, start: number, from = this.peer.gossip.name): unknown {
+  decode(record: BorrowedBytes, start: number, from = this.peer.gossip.view.name): unknown {
     const value = this.peer.state.decode(from, record, start)
     return value === undecodable ? undefined : value
   }

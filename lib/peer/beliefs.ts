@@ -67,7 +67,7 @@ export class Beliefs {
     // Known keys are adopted in a microtask, so that the handler is not called before `add` returns.
     queueMicrotask(() => {
       if (searched === undefined) this.#reconsider(pattern)
-      else this.#reconsiderAll(this.#keysOf(this.#believer.gossip.peers('all')), searched)
+      else this.#reconsiderAll(this.#keysOf(this.#believer.gossip.view.peers('all')), searched)
     })
     return off
   }
@@ -77,7 +77,7 @@ export class Beliefs {
     const { gossip, clock } = this.#believer
     const seen = new Set<string>()
     for (const peer of peers) {
-      for (const stored of gossip.walkKeys(peer, clock.now())) {
+      for (const stored of gossip.view.walkKeys(peer, clock.now())) {
         const key = stored === undefined ? undefined : userKey(stored)
         const isNew = key !== undefined && this.#topics.find(key).length > 0 && !seen.has(key)
         if (isNew) seen.add(key)
@@ -120,7 +120,7 @@ export class Beliefs {
     if (handlers.length === 0) return
     const { gossip, clock } = this.#believer
     const now = clock.now()
-    const own = gossip.get(gossip.name, storedKey(key), now)?.value
+    const own = gossip.view.get(gossip.view.name, storedKey(key), now)?.value
     if (own && !isLater(value, own)) return
     if (stampOf(value) <= this.#believer.deletionOf(key)) return
     const isNew = !own || !isSameValue(value, own)
@@ -156,7 +156,7 @@ export class Beliefs {
     if (this.#topics.isEmpty) return
     this.#reconsiderAll(this.#keysOf([peer]))
     if (apartMs <= beliefDeletionMs) return
-    const [{ name }, hours] = [this.#believer.gossip, Math.floor(apartMs / 3_600_000)]
+    const [{ name }, hours] = [this.#believer.gossip.view, Math.floor(apartMs / 3_600_000)]
     const effect = 'believed keys that were deleted meanwhile can return, because a deletion holds for 24 hours'
     this.#believer.reporter.report({
       code: 'ERR_PEER_LOST',
@@ -170,7 +170,7 @@ export class Beliefs {
   knownStamp(key: string): number {
     if (this.#topics.isEmpty || this.#topics.find(key).length === 0) return 0
     const { gossip, clock } = this.#believer
-    const own = gossip.get(gossip.name, storedKey(key), clock.now())?.value
+    const own = gossip.view.get(gossip.view.name, storedKey(key), clock.now())?.value
     return own === undefined ? 0 : stampOf(own)
   }
 
@@ -188,8 +188,8 @@ export class Beliefs {
     const { gossip, clock } = this.#believer
     let latest: HeldValue | undefined
     let owner = ''
-    for (const peer of gossip.peers('all')) {
-      const held = gossip.get(peer, storedKey(key), clock.now())
+    for (const peer of gossip.view.peers('all')) {
+      const held = gossip.view.get(peer, storedKey(key), clock.now())
       if (!held || (latest && !isLater(held.value, latest.value))) continue
       latest = held
       owner = peer

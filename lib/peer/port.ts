@@ -188,12 +188,12 @@ export class PeerPort {
 
   /** Own name; final once the peer runs. */
   get name(): string {
-    return this.#parts.gossip.name
+    return this.#parts.gossip.view.name
   }
 
   /** Rises with every start; 0 before the first. */
   get incarnation(): number {
-    return this.#parts.gossip.incarnation
+    return this.#parts.gossip.view.incarnation
   }
 
   /** Whether `start()` was called, and the peer does not run yet. */
@@ -212,12 +212,12 @@ export class PeerPort {
 
   /** Whether the peer holds what the cluster held when it came, or is alone. */
   get hasJoined(): boolean {
-    return this.#parts.gossip.hasJoined
+    return this.#parts.gossip.view.hasJoined
   }
 
   /** Whether the peer holds all of its cluster's state. False if `joined()` has resolved with a partial copy. */
   get isComplete(): boolean {
-    return this.#parts.gossip.isComplete
+    return this.#parts.gossip.view.isComplete
   }
 
   /** Marks the keys and events with this prefix as a layer's. A stop does not report them as lost writes. */
@@ -254,12 +254,12 @@ export class PeerPort {
 
   /** When another peer started, on the own clock. */
   startOf(peer: string): number {
-    return this.#parts.gossip.startOf(peer, this.clock.now())
+    return this.#parts.gossip.view.startOf(peer, this.clock.now())
   }
 
   /** Whether the peer has addresses to join through. */
   get hasSeeds(): boolean {
-    return this.#parts.gossip.hasSeeds
+    return this.#parts.gossip.seeds.hasAny
   }
 
   /**
@@ -330,7 +330,7 @@ export class PeerPort {
   /** Whether a peer announced that it understands an addition to the protocols; without a peer, whether all did. */
   understands(addition: string, peer?: string): boolean {
     const { gossip } = this.#parts
-    return peer === undefined ? gossip.allUnderstand(addition) : gossip.understands(peer, addition)
+    return peer === undefined ? gossip.view.allUnderstand(addition) : gossip.view.understands(peer, addition)
   }
 
   /** Calls the seed function ahead of its time, because its result may have changed. */
@@ -428,14 +428,16 @@ export class PeerPort {
   advertsOf(peer: string): Notice[] {
     const { gossip, clock } = this.#parts
     const now = clock.now()
-    return gossip.keys(peer, now, systemKey('')).flatMap((key) => {
-      const held = userKey(key) === undefined ? gossip.get(peer, key, now) : undefined
+    return gossip.view.keys(peer, now, systemKey('')).flatMap((key) => {
+      const held = userKey(key) === undefined ? gossip.view.get(peer, key, now) : undefined
       return held ? ({ kind: 'set', peer, key, value: held.value, deadline: held.deadline } as const) : []
     })
   }
 
   #known(): Notice[] {
-    return this.#parts.gossip.peers('live').flatMap((peer) => [{ kind: 'peer:start', peer }, ...this.advertsOf(peer)])
+    return this.#parts.gossip.view
+      .peers('live')
+      .flatMap((peer) => [{ kind: 'peer:start', peer }, ...this.advertsOf(peer)])
   }
 }
 

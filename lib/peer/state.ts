@@ -1,8 +1,7 @@
 import type { RejectionCause } from '../common/pure/rejection-cause.js'
 import type { BorrowedBytes } from '../common/pure/borrowed.js'
-import type { Gossip } from '../gossip/gossip.js'
 import type { GossipStats } from '../gossip/stats.js'
-import type { MembershipMessage, PeerView } from '../gossip/views.js'
+import type { GossipView, MembershipMessage, PeerView } from '../gossip/views.js'
 import type { Clock } from '../common/time/clock.js'
 import { storedKey, userKey } from './names.js'
 import type { SeedRefusals } from './health/seed-refusals.js'
@@ -25,7 +24,7 @@ export type Standing = Pick<PeerView, 'state' | 'incarnation'>
 
 /** Sources of the state. */
 export interface StateParts {
-  readonly gossip: Gossip
+  readonly view: GossipView
   readonly clock: Clock
   readonly metadata: unknown
   /** Seeds, without this peer's own address. */
@@ -54,36 +53,36 @@ export class ClusterState {
 
   /** Counters and gauges of the protocol. */
   get stats(): GossipStats {
-    return this.#parts.gossip.stats
+    return this.#parts.view.stats
   }
 
   /** Settings of the protocol. */
-  get config(): Gossip['config'] {
-    return this.#parts.gossip.config
+  get config(): GossipView['config'] {
+    return this.#parts.view.config
   }
 
   /** The other known peers, live and dead. */
   allPeers(): string[] {
-    return this.#parts.gossip.peers('all')
+    return this.#parts.view.peers('all')
   }
 
   /** State and incarnation of a peer, this one included; undefined for an unknown one. */
   standing(peer: string): Standing | undefined {
-    return this.#parts.gossip.peer(peer)
+    return this.#parts.view.peer(peer)
   }
 
   /** Like `standing`, with all measurements of the protocol. */
   detail(peer: string): PeerView | undefined {
-    const { gossip, clock } = this.#parts
-    return gossip.peer(peer, clock.now())
+    const { view, clock } = this.#parts
+    return view.peer(peer, clock.now())
   }
 
   /** The latest suspicions and their refutations; `at` is unix time in milliseconds. */
   membershipMessages(): MembershipMessage[] {
-    const { gossip, clock } = this.#parts
+    const { view, clock } = this.#parts
     const now = clock.now()
     const offset = clock.wall() - now
-    return gossip.membershipMessages(now).map((message) => ({ ...message, at: Math.round(message.at + offset) }))
+    return view.membershipMessages(now).map((message) => ({ ...message, at: Math.round(message.at + offset) }))
   }
 
   /** Seeds, without this peer's own address. */
@@ -98,9 +97,9 @@ export class ClusterState {
 
   /** The keys of a peer. */
   keys(peer: string): string[] {
-    const { gossip, clock } = this.#parts
+    const { view, clock } = this.#parts
     const keys: string[] = []
-    for (const stored of gossip.keys(peer, clock.now())) {
+    for (const stored of view.keys(peer, clock.now())) {
       const key = userKey(stored)
       if (key !== undefined) keys.push(key)
     }
@@ -112,26 +111,26 @@ export class ClusterState {
    * none comes twice. Undefined stands for an entry that is left out, so that the reader can bound its work.
    */
   *walkKeys(peer: string): Iterable<string | undefined> {
-    const { gossip, clock } = this.#parts
-    for (const key of gossip.walkKeys(peer, clock.now())) yield key === undefined ? key : userKey(key)
+    const { view, clock } = this.#parts
+    for (const key of view.walkKeys(peer, clock.now())) yield key === undefined ? key : userKey(key)
   }
 
   /** The value of a peer's key; undefined for an unknown peer or key. */
   read(peer: string, key: string): unknown {
-    const { gossip, clock } = this.#parts
-    const found = gossip.get(peer, storedKey(key), clock.now())
+    const { view, clock } = this.#parts
+    const found = view.get(peer, storedKey(key), clock.now())
     return found && this.#valueOf(peer, found.value)
   }
 
   /** A key of a peer; its value is decoded if it takes at most `bytesMax`. */
   held(peer: string, key: string, bytesMax = Infinity): Held | undefined {
-    const { gossip, clock } = this.#parts
-    const found = gossip.get(peer, storedKey(key), clock.now())
+    const { view, clock } = this.#parts
+    const found = view.get(peer, storedKey(key), clock.now())
     if (!found) return undefined
     const { value, version, deadline } = found
     const bytes = value.length
     // versions count from the first key: an announcement before it is left out
-    const counted = gossip.hasAnnounced(peer) ? version - 1 : version
+    const counted = view.hasAnnounced(peer) ? version - 1 : version
     const decoded = bytes > bytesMax ? undefined : this.#valueOf(peer, value)
     return { value: decoded, bytes, version: counted, expiresAt: this.unixTime(deadline) }
   }

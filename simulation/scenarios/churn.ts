@@ -63,7 +63,7 @@ export const churn: Scenario = {
     const convergedMs = rounded(cluster.nowMs - endedMs)
     cluster.world.run(forgetAfterMs + settleMs)
     const up = cluster.peers.filter((peer) => peer.isUp)
-    const remembered = up.reduce((sum, peer) => sum + peer.gossip.peers('dead').length, 0)
+    const remembered = up.reduce((sum, peer) => sum + peer.gossip.view.peers('dead').length, 0)
     if (remembered > 0) {
       const expected = `no dead peers after ${forgetAfterMs} ms`
       cluster.world.checker.report('the gone are forgotten', [], expected, `${remembered}`)

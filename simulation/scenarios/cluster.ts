@@ -145,7 +145,7 @@ export class Cluster {
 
   #bootstrap(progress: Progress): void {
     this.#awaitsBootstrap = false
-    const newPeers = this.peers.map(({ name, gossip }) => ({ name, incarnation: gossip.incarnation }))
+    const newPeers = this.peers.map(({ name, gossip }) => ({ name, incarnation: gossip.view.incarnation }))
     const message = bootstrapMessage(newPeers, this.#config)
     // the first peer cannot receive a message from itself
     const forFirst = bootstrapMessage(newPeers.toReversed(), this.#config)

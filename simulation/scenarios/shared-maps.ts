@@ -123,7 +123,7 @@ export class SharedMaps {
     const shared = this.#shared.get(observer)
     if (shared === undefined || shared.epoch !== observer.epoch) return new Map()
     const { gossip, shares } = shared
-    if (gossip.incarnation === 0) return undefined
+    if (gossip.view.incarnation === 0) return undefined
     const { nowMs } = this.#cluster
     return new Map(
       [...shares.keys(nowMs)].map((key) => {
@@ -175,7 +175,7 @@ export class SharedMaps {
         const differing = up.find((peer) => this.#read(peer, key)?.id !== expected)
         if (differing !== undefined) return [`${key} differs at ${first.name} and ${differing.name}`]
         const stored = this.#of(first).table.prefix + key
-        const copies = up.filter(({ gossip, name }) => gossip.get(name, stored, this.#cluster.nowMs) !== undefined)
+        const copies = up.filter(({ gossip, name }) => gossip.view.get(name, stored, this.#cluster.nowMs) !== undefined)
         // Logs keep their records for earlier releases.
         const isRight = copies.length === 0 || this.#hadEarlier
         return isRight ? [] : [`${key} is in the logs of ${copies.map(({ name }) => name).join(', ')}`]
@@ -187,7 +187,7 @@ export class SharedMaps {
     const shared = this.#shared.get(observer)
     if (shared === undefined || shared.epoch !== observer.epoch) return { id: undefined, stamp: 0 }
     const { gossip, table } = shared
-    if (gossip.incarnation === 0) return undefined
+    if (gossip.view.incarnation === 0) return undefined
     const record = table.get(key, this.#cluster.nowMs)?.record
     return { id: record && idOf(record), stamp: stampIn(table, key) }
   }
@@ -218,7 +218,7 @@ export class SharedMaps {
       tracked: new Tracked({
         gossip,
         now: () => this.#cluster.nowMs,
-        name: () => gossip.name,
+        name: () => gossip.view.name,
         wrote: () => {},
         after: (ms, run) => {
           let isCancelled = false

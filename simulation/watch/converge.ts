@@ -97,7 +97,7 @@ class Update {
     this.#number = number
     this.#take = new Take(cue)
     this.#value = Buffer.from(value)
-    this.#log = identify(origin.name, origin.gossip.incarnation).id
+    this.#log = identify(origin.name, origin.gossip.view.incarnation).id
     this.#version = (origin.view(origin.name)?.maxVersion ?? 0) + 1
     this.#lacking = new Set(peers.filter((peer) => peer !== origin).map(({ index }) => index))
     this.#take.change(origin.index, states.origin)

@@ -116,7 +116,7 @@ class Crash {
     const waited = timeOf(take.nowMs - (this.#suspectedMs ?? take.beganMs))
     const text = `No refutation has come for ${waited}: peer ${peer.index} declares it dead.`
     if (!take.say('declared', text, [peer.index])) return
-    const suspicions = peer.gossip
+    const suspicions = peer.gossip.view
       .membershipMessages(take.nowMs)
       .filter(({ about, verdict, at }) => about === victim.name && verdict === 'suspect' && at >= take.beganMs)
     const names = new Set(suspicions.map(({ by }) => by))
@@ -133,7 +133,7 @@ class Crash {
   }
 
   #phiAt(observer: BarePeer): number {
-    return observer.gossip.peer(this.#cue.victim.name, this.#take.nowMs)?.phi ?? 0
+    return observer.gossip.view.peer(this.#cue.victim.name, this.#take.nowMs)?.phi ?? 0
   }
 }
 

@@ -33,7 +33,7 @@ function largestChange(t: Test, peer: Telepathine, read: () => number): () => nu
   }
   Gossip.prototype.tick = function (now) {
     tick.call(this, now)
-    if (this.name === peer.name) look()
+    if (this.view.name === peer.name) look()
   }
   t.teardown(() => void (Gossip.prototype.tick = tick))
   return look
@@ -142,7 +142,7 @@ t.test('a source sends a large map in slices, also while it leaves', async (t) =
   for (const key of keys) writer.map('m').set(key, 'x'.repeat(5_000))
   await sim.run(15_000)
   const { gossip } = (portOf(writer).owned(Shared) as Shared).tables.peer
-  const largest = largestChange(t, writer, () => gossip.stats.sent.repair.bytes)
+  const largest = largestChange(t, writer, () => gossip.view.stats.sent.repair.bytes)
   sim.heal()
   while (!reader.map('m').has('key 0')) await sim.run(1)
   await writer.stop({ timeoutMS: 5_000 })

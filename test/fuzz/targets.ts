@@ -98,13 +98,13 @@ function gossip(frame: Framing = { wrap: (bytes) => [bytes], sent: () => {} }): 
       frame.sent(Buffer.concat(parts))
     }
     assert.ok(sent <= 1 << 20, `${sent} bytes in answer to ${bytes.length}`)
-    assert.ok(machine.peers('all').length <= limits.maxPeers + 1)
+    assert.ok(machine.view.peers('all').length <= limits.maxPeers + 1)
     for (const notice of notices) assert.ok(!('peer' in notice) || notice.peer !== name, `${notice.kind} in our name`)
     assert.deepEqual(
-      machine.keys(name, now).filter((key) => !isShared(key)),
+      machine.view.keys(name, now).filter((key) => !isShared(key)),
       ['mine'],
     )
-    assert.equal(Buffer.from(machine.get(name, 'mine', now)?.value ?? []).toString(), 'still')
+    assert.equal(Buffer.from(machine.view.get(name, 'mine', now)?.value ?? []).toString(), 'still')
   }
 }
 

@@ -47,9 +47,9 @@ t.test('peers know who understands an addition, with and without keys in their l
   for (const peer of [b, c]) peer.start(1, [a])
   cluster.until(() => cluster.isWhole(), 5_000)
   for (const peer of cluster.peers) {
-    for (const other of cluster.peers) t.ok(peer.gossip.understands(other.name, 'new'))
-    t.notOk(peer.gossip.understands(b.name, 'other'))
-    t.ok(peer.gossip.allUnderstand('new'))
+    for (const other of cluster.peers) t.ok(peer.gossip.view.understands(other.name, 'new'))
+    t.notOk(peer.gossip.view.understands(b.name, 'other'))
+    t.ok(peer.gossip.view.allUnderstand('new'))
   }
   t.same(b.keys(a), ['key'], 'the announcement is not among the keys')
   t.same(
@@ -64,13 +64,13 @@ t.test('allUnderstand is false while one live peer does not understand the addit
   const first = cluster.add().start(1)
   const old = cluster.add(silent).start(1, [first])
   cluster.until(() => cluster.isWhole(), 5_000)
-  t.notOk(first.gossip.allUnderstand('new'))
+  t.notOk(first.gossip.view.allUnderstand('new'))
   old.leave()
   cluster.until(() => first.live().length === 0, 5_000)
-  t.ok(first.gossip.allUnderstand('new'))
+  t.ok(first.gossip.view.allUnderstand('new'))
   cluster.again(old).start(2, [first])
   cluster.until(() => cluster.isWhole(), 5_000)
-  t.ok(first.gossip.allUnderstand('new'))
+  t.ok(first.gossip.view.allUnderstand('new'))
 })
 
 t.test('peers that announce nothing relay the announcements of others', async (t) => {
@@ -82,8 +82,8 @@ t.test('peers that announce nothing relay the announcements of others', async (t
   const late = cluster.add()
   cluster.cut(first, late)
   late.start(1, [seed])
-  cluster.until(() => late.gossip.understands(first.name, 'new'), 5_000)
-  t.notOk(late.gossip.understands(seed.name, 'new'))
+  cluster.until(() => late.gossip.view.understands(first.name, 'new'), 5_000)
+  t.notOk(late.gossip.view.understands(seed.name, 'new'))
 })
 
 const listener = {
@@ -159,7 +159,7 @@ t.test('messages and sections of later kinds are counted, not rejected', async (
     'stream',
     a.name,
   )
-  t.equal(b.gossip.stats.unknown, 2)
+  t.equal(b.gossip.view.stats.unknown, 2)
   t.same(b.reported('rejected'), [])
 })
 

@@ -43,7 +43,7 @@ t.test('joining', async (t) => {
         const i = cluster.peers.findIndex((other) => other.name === name)
         t.same([incarnation, textOf(metadata)], [100 + i, `m${i}`])
       }
-      t.same(peer.gossip.peers('dead'), [])
+      t.same(peer.gossip.view.peers('dead'), [])
       t.same(peer.reported('rejected'), [])
     }
   })
@@ -69,9 +69,9 @@ t.test('joining', async (t) => {
       one.notices.filter(({ notice }) => 'peer' in notice && notice.peer === one.name),
       [],
     )
-    t.notOk(one.gossip.join(one.name))
-    t.notOk(one.gossip.peers('all').includes(one.name))
-    t.equal(one.gossip.peer(one.name)?.state, 'alive')
+    t.notOk(one.gossip.seeds.add(one.name))
+    t.notOk(one.gossip.view.peers('all').includes(one.name))
+    t.equal(one.gossip.view.peer(one.name)?.state, 'alive')
   })
 
   t.test('a late peer learns all keys and current events', async (t) => {
@@ -205,7 +205,7 @@ t.test('keys', async (t) => {
     one.tick()
     cluster.until(() => others.every((other) => other.keys(one).includes('large')), 1_000)
     for (const other of others)
-      t.ok(Buffer.from(value).equals(other.gossip.get(one.name, 'large', cluster.now)?.value as Uint8Array))
+      t.ok(Buffer.from(value).equals(other.gossip.view.get(one.name, 'large', cluster.now)?.value as Uint8Array))
   })
 
   t.test("a newcomer knows a peer before it has received the peer's ten thousand keys", async (t) => {
@@ -296,14 +296,14 @@ t.test('events', async (t) => {
   t.test('an event that can wait leaves with the next entry, or soon', async (t) => {
     const cluster = Cluster.formed(3)
     const [one, other] = first(cluster)
-    one.gossip.say('patient', bytesOf(''), 20_000, true, cluster.now)
+    one.gossip.say('patient', bytesOf(''), 20_000, 'may wait', cluster.now)
     one.tick()
     cluster.run(1_200)
     t.same(
       other.reported('event').map(({ event }) => event),
       ['patient'],
     )
-    one.gossip.say('patient too', bytesOf(''), 20_000, true, cluster.now)
+    one.gossip.say('patient too', bytesOf(''), 20_000, 'may wait', cluster.now)
     one.set('urgent', '')
     cluster.run(20)
     t.equal(other.reported('event').length, 2)
@@ -321,8 +321,8 @@ t.test('failure and return', async (t) => {
     cluster.run(10_000)
     for (const other of others) {
       t.same(other.reported('peer:stop'), [{ kind: 'peer:stop', peer: one.name, reason: 'left' }])
-      t.same(other.gossip.peers('dead'), [one.name])
-      t.equal(other.gossip.peer(one.name)?.state, 'left')
+      t.same(other.gossip.view.peers('dead'), [one.name])
+      t.equal(other.gossip.view.peer(one.name)?.state, 'left')
       t.equal(other.get(one, 'a'), '1', 'its keys are still known')
     }
     t.equal(one.gossip.planWake(), Infinity)
@@ -359,7 +359,7 @@ t.test('failure and return', async (t) => {
   t.test('a suspect that answers in time is trusted again, without a notice', async (t) => {
     const cluster = Cluster.formed(6)
     const [suspect, ...others] = first(cluster)
-    const isSuspected = (peer: Peer): boolean => peer.gossip.peer(suspect.name)?.state === 'suspect'
+    const isSuspected = (peer: Peer): boolean => peer.gossip.view.peer(suspect.name)?.state === 'suspect'
     suspect.silent = true
     cluster.until(() => others.some(isSuspected), 5_000)
     t.ok(
@@ -370,7 +370,7 @@ t.test('failure and return', async (t) => {
     t.ok(cluster.until(() => !others.some(isSuspected), 2_000) < 600)
     cluster.run(20_000)
     for (const peer of cluster.peers) t.same(peer.reported('peer:stop'), [])
-    for (const other of others) t.equal(other.gossip.peer(suspect.name)?.state, 'alive')
+    for (const other of others) t.equal(other.gossip.view.peer(suspect.name)?.state, 'alive')
   })
 
   t.test('two peers that cannot reach each other stay alive while others reach them', async (t) => {
@@ -418,7 +418,7 @@ t.test('failure and return', async (t) => {
     sleeper.silent = false
     for (let ms = 0; ms < 600; ms += 2) {
       cluster.run(2)
-      for (const { name } of others) assert.equal(sleeper.gossip.peer(name)?.state, 'alive', `${ms} ms after`)
+      for (const { name } of others) assert.equal(sleeper.gossip.view.peer(name)?.state, 'alive', `${ms} ms after`)
     }
     t.ok(cluster.isWhole())
   })
@@ -443,7 +443,7 @@ t.test('failure and return', async (t) => {
           .sort(),
         ['a', 'b'],
       )
-      t.equal(other.gossip.peer(anew.name)?.incarnation, 2)
+      t.equal(other.gossip.view.peer(anew.name)?.incarnation, 2)
       t.same(
         other
           .reported('peer:new')
@@ -468,10 +468,10 @@ t.test('failure and return', async (t) => {
     const lower = cluster.again(higher).start(40, others.slice(0, 1))
     lower.set('b', '2')
     cluster.until(() => others.every((other) => other.get(lower, 'b') === '2'), 3_000)
-    t.ok(lower.gossip.incarnation > 5_000)
+    t.ok(lower.gossip.view.incarnation > 5_000)
     cluster.run(3_000)
     for (const other of others) {
-      t.equal(other.gossip.peer(lower.name)?.incarnation, lower.gossip.incarnation)
+      t.equal(other.gossip.view.peer(lower.name)?.incarnation, lower.gossip.view.incarnation)
       t.same(other.keys(lower), ['b'])
     }
   })
@@ -485,7 +485,7 @@ t.test('failure and return', async (t) => {
     const lower = cluster.again(old).start(40, [other])
     lower.say('hello')
     cluster.run(3_000)
-    t.ok(lower.gossip.incarnation > 5_000)
+    t.ok(lower.gossip.view.incarnation > 5_000)
     t.equal(other.reported('event').length, 1)
   })
 
@@ -503,11 +503,11 @@ t.test('failure and return', async (t) => {
       const old = cluster.peers.pop() as Peer
       const others = [...cluster.peers]
       old.crash()
-      cluster.until(() => others.every((other) => other.gossip.peer(old.name) === undefined), 12_000)
+      cluster.until(() => others.every((other) => other.gossip.view.peer(old.name) === undefined), 12_000)
       const lower = add(count - 1).start(40, others.slice(0, 1))
       lower.set('a', '1')
       cluster.until(() => cluster.isWhole() && others.every((other) => other.get(lower, 'a') === '1'), 10_000)
-      t.equal(lower.gossip.incarnation, 40, `${count} peers`)
+      t.equal(lower.gossip.view.incarnation, 40, `${count} peers`)
     }
   })
 
@@ -543,8 +543,8 @@ t.test('failure and return', async (t) => {
     for (const other of others) {
       t.equal(other.reported('peer:forgotten').length, 1)
       t.equal(other.reported('peer:new').filter(({ peer }) => peer === one.name).length, 1)
-      t.same(other.gossip.peers('dead'), [])
-      t.equal(other.gossip.peer(one.name), undefined)
+      t.same(other.gossip.view.peers('dead'), [])
+      t.equal(other.gossip.view.peer(one.name), undefined)
       t.same(other.keys(one), [])
     }
   })
@@ -557,7 +557,7 @@ t.test('failure and return', async (t) => {
     one.silent = true
     cluster.run(20_000)
     one.silent = false
-    one.gossip.join(other.name)
+    one.gossip.seeds.add(other.name)
     cluster.until(() => cluster.isWhole() && others.every((other) => other.get(one, 'a') === '1'), 10_000)
   })
 
@@ -678,14 +678,14 @@ t.test('limits', async (t) => {
     }
     refused(() => gossip.set('x'.repeat(11), bytesOf(''), undefined, 1_000))
     refused(() => gossip.set('ääääää', bytesOf(''), undefined, 1_000))
-    refused(() => gossip.say('x'.repeat(11), bytesOf(''), 1_000, false, 1_000))
+    refused(() => gossip.say('x'.repeat(11), bytesOf(''), 1_000, 'at once', 1_000))
     refused(() => gossip.set('a', new Uint8Array(101), undefined, 1_000))
-    refused(() => gossip.say('a', new Uint8Array(101), 1_000, false, 1_000))
+    refused(() => gossip.say('a', new Uint8Array(101), 1_000, 'at once', 1_000))
     gossip.set('äääää', new Uint8Array(90), undefined, 1_000)
     refused(() => gossip.set('b', new Uint8Array(100), undefined, 1_000))
-    t.same(gossip.keys(nameOf(1), 1_000), ['äääää'])
+    t.same(gossip.view.keys(nameOf(1), 1_000), ['äääää'])
     gossip.set('äääää', new Uint8Array(95), undefined, 1_000)
-    t.equal(gossip.get(nameOf(1), 'äääää', 1_000)?.value.length, 95, 'a replaced value frees its room')
+    t.equal(gossip.view.get(nameOf(1), 'äääää', 1_000)?.value.length, 95, 'a replaced value frees its room')
   })
 
   t.test('set and say return false above the budget, and a drain follows', async (t) => {
@@ -711,7 +711,7 @@ t.test('limits', async (t) => {
       for (let i = 0; i < 30; i++) one.gossip.set(`k${i}`, new Uint8Array(1_000), undefined, cluster.now)
     }
     t.throws(fill, { code: 'ERR_OVERLOAD' })
-    t.throws(() => one.gossip.say('e', bytesOf(''), 1_000, false, cluster.now), { code: 'ERR_OVERLOAD' })
+    t.throws(() => one.gossip.say('e', bytesOf(''), 1_000, 'at once', cluster.now), { code: 'ERR_OVERLOAD' })
     const count = one.keys(one).length
     t.ok(count < 21)
     one.tick()
@@ -724,7 +724,7 @@ t.test('limits', async (t) => {
   t.test('a peer without others has no backlog', async (t) => {
     const gossip = alone({ sendBudgetBytes: 1_000, maxBacklogBytes: 2_000 })
     for (let i = 0; i < 100; i++) t.ok(gossip.set(`k${i}`, new Uint8Array(100), undefined, 1_000))
-    t.equal(gossip.stats.pendingBytes, 0)
+    t.equal(gossip.view.stats.pendingBytes, 0)
   })
 
   t.test('a slow link delays only the peer behind it', async (t) => {
@@ -761,7 +761,7 @@ long('invalid messages', async (t) => {
     const [one] = first(cluster)
     const foreign = cluster.add({ cluster: 'another' }).start(1, [one])
     cluster.run(5_000)
-    t.same(foreign.gossip.peers('all'), [])
+    t.same(foreign.gossip.view.peers('all'), [])
     t.equal(one.live().length, 1)
     t.same(one.reported('rejected')[0], {
       kind: 'rejected',
@@ -769,14 +769,14 @@ long('invalid messages', async (t) => {
       reason: 'another cluster',
       cause: 'cluster',
     })
-    t.equal(one.gossip.stats.rejected, one.reported('rejected').length)
+    t.equal(one.gossip.view.stats.rejected, one.reported('rejected').length)
   })
 
   t.test('a peer knows at most maxPeers others', async (t) => {
     const cluster = new Cluster({ maxPeers: 3 })
     for (let i = 0; i < 8; i++) cluster.add().start(1, cluster.peers.slice(0, 1))
     cluster.run(10_000)
-    for (const peer of cluster.peers) t.ok(peer.gossip.peers('all').length <= 3)
+    for (const peer of cluster.peers) t.ok(peer.gossip.view.peers('all').length <= 3)
   })
 
   t.test('malformed messages are dropped, and cause no flood of answers', async (t) => {
@@ -819,9 +819,9 @@ long('invalid messages', async (t) => {
       }
       for (const notice of effects.notices) notices.push(notice)
     }
-    t.ok(victim.gossip.stats.rejected > 5_000, `${victim.gossip.stats.rejected} of 20,000 were rejected`)
-    t.ok(victim.gossip.stats.rejected < 20_000, 'some mutations stay valid')
-    t.ok(victim.gossip.peers('all').length <= 50)
+    t.ok(victim.gossip.view.stats.rejected > 5_000, `${victim.gossip.view.stats.rejected} of 20,000 were rejected`)
+    t.ok(victim.gossip.view.stats.rejected < 20_000, 'some mutations stay valid')
+    t.ok(victim.gossip.view.peers('all').length <= 50)
     t.ok(sent < 20 * fed, `${sent} bytes went out for ${fed}`)
     t.ok(largest < 1 << 20, `${largest} bytes in one message`)
     t.ok(
@@ -829,8 +829,8 @@ long('invalid messages', async (t) => {
       'no message changes the own log',
     )
     victim.gossip.set('mine', bytesOf('still'), undefined, cluster.now)
-    t.equal(textOf(victim.gossip.get(victim.name, 'mine', cluster.now)?.value as Uint8Array), 'still')
-    t.same(victim.gossip.keys(victim.name, cluster.now), ['mine'])
+    t.equal(textOf(victim.gossip.view.get(victim.name, 'mine', cluster.now)?.value as Uint8Array), 'still')
+    t.same(victim.gossip.view.keys(victim.name, cluster.now), ['mine'])
   })
 
   t.test('a peer that received malformed messages still sends valid ones', async (t) => {
@@ -856,11 +856,14 @@ t.test('a stopped peer ignores input, and leave throws', async (t) => {
   const gossip = new Gossip(defaultConfig, seededRandom(1))
   gossip.receive(Uint8Array.of(1, 2, 3), 'datagram', 'a:1', 1_000)
   gossip.tick(1_000)
-  gossip.linkDown('a:1', 'refused', 1_000)
-  gossip.backlog('a:1', 10, 1_000)
+  gossip.connections.linkDown('a:1', 'refused', 1_000)
+  gossip.connections.backlog('a:1', 10, 1_000)
   gossip.exchange(1_000)
   t.same(gossip.takeEffects(), { sends: [], notices: [], links: undefined, drops: [] })
-  t.same([gossip.planWake(), gossip.name, gossip.incarnation, gossip.peers('all')], [Infinity, '', 0, []])
+  t.same(
+    [gossip.planWake(), gossip.view.name, gossip.view.incarnation, gossip.view.peers('all')],
+    [Infinity, '', 0, []],
+  )
   t.throws(() => gossip.leave(1_000), { code: 'ERR_STOPPED' })
 })
 
@@ -917,3 +920,18 @@ function mutated(bytes: Uint8Array, other: Uint8Array, random: ReturnType<typeof
       return new Uint8Array(Buffer.concat([copy.subarray(0, at), copy.subarray(Math.max(from, at - random.below(40)))]))
   }
 }
+
+t.test('the class has at most 32 public members, and repeats none of its view, seeds or connections', async (t) => {
+  const membersOf = (object: object): string[] =>
+    [...Object.keys(object), ...Object.getOwnPropertyNames(Object.getPrototypeOf(object))].filter(
+      (name) => name !== 'constructor',
+    )
+  const gossip = new Gossip(defaultConfig, seededRandom(1))
+  const own = membersOf(gossip)
+  t.ok(own.length <= 32, `${own.length}: ${own.join(', ')}`)
+  const ofDoors = [gossip.view, gossip.seeds, gossip.connections].flatMap(membersOf)
+  t.strictSame(
+    ofDoors.filter((name) => own.includes(name)),
+    [],
+  )
+})

@@ -21,23 +21,29 @@ function scripted(snapshot?: string) {
   }
   const network: { handlers?: TransportHandlers; fails?: Error; opening?: Promise<void> } = {}
   const gossip = {
-    config: defaultConfig,
-    name: '127.0.0.1:9000',
+    view: {
+      config: defaultConfig,
+      name: '127.0.0.1:9000',
+      unconfirmed: [],
+      incarnation: 0,
+      peer: () => undefined,
+      peers: () => ['127.0.0.1:9009'],
+    },
+    seeds: { add: (address: string) => log.push(`join ${address}`) > 0 },
+    connections: {
+      linkUp: (peer: string) => log.push(`linkUp ${peer}`),
+      linkDown: (peer: string, how: string) => log.push(`linkDown ${peer} ${how}`),
+      backlog: (peer: string, bytes: number) => log.push(`backlog ${peer} ${bytes}`),
+    },
     prepare: () => undefined,
     start: (name: string, incarnation: number) => log.push(`start ${name} ${incarnation}`),
-    join: (address: string) => log.push(`join ${address}`) > 0,
     beginLeave: () => log.push('beginLeave'),
-    unconfirmed: [],
-    incarnation: 0,
     leave: () => log.push('leave'),
     receive: (bytes: Uint8Array, via: string, from: string) => {
       machine.received = bytes
       log.push(`receive ${bytes.length} ${via} ${from}`)
       return !machine.isIdle
     },
-    linkUp: (peer: string) => log.push(`linkUp ${peer}`),
-    linkDown: (peer: string, how: string) => log.push(`linkDown ${peer} ${how}`),
-    backlog: (peer: string, bytes: number) => log.push(`backlog ${peer} ${bytes}`),
     tick: (now: number) => {
       log.push(`tick ${now}`)
       machine.onTick()
@@ -49,8 +55,6 @@ function scripted(snapshot?: string) {
       Object.assign(effects, { sends: [], notices: [], drops: [], links: undefined })
       return collected
     },
-    peer: () => undefined,
-    peers: () => ['127.0.0.1:9009'],
   }
   const transport: Pick<Transport, 'open' | 'close' | 'keep' | 'drop' | 'sendDatagram' | 'sendFrame' | 'backlog'> = {
     open: async (options, handlers) => {

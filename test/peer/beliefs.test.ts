@@ -2,6 +2,7 @@ import t from 'tap'
 import { Beliefs } from '../../lib/peer/beliefs.js'
 import { TelepathineError } from '../../lib/common/errors.js'
 import type { Gossip } from '../../lib/gossip/gossip.js'
+import type { GossipView } from '../../lib/gossip/views.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 import { Simulation } from '../../simulation/simulation.js'
 import { tune } from '../fixtures/checks.js'
@@ -170,14 +171,12 @@ t.test('a value without room is adopted when there is room', async (t) => {
   const failed: unknown[] = []
   let refusal: TelepathineError | undefined = new TelepathineError('ERR_OVERLOAD', 'full')
   const held = { value: Uint8Array.of(9), version: 1, deadline: undefined }
-  const gossip: Pick<Gossip, 'name' | 'get' | 'set' | 'peers'> = {
-    name: 'self',
-    get: (peer) => (peer === 'self' ? undefined : held),
+  const gossip: Pick<Gossip, 'view' | 'set'> = {
+    view: { name: 'self', get: (peer) => (peer === 'self' ? undefined : held), peers: () => ['other'] } as GossipView,
     set: (key) => {
       if (refusal) throw refusal
       return set.push(key) > 0
     },
-    peers: () => ['other'],
   }
   const beliefs = new Beliefs({
     delayJoined: () => () => undefined,

@@ -63,10 +63,10 @@ export class Diagnosis {
 
   /** The problems of this peer, or those that another live peer has reported. */
   of(peer: string): readonly Problem[] {
-    const { gossip, problems } = this.#parts
-    if (peer === gossip.name) return problems.standing
+    const { view, problems } = this.#parts
+    if (peer === view.name) return problems.standing
     const reported = this.#reported.get(peer)
-    const state = reported && gossip.peer(peer)?.state
+    const state = reported && view.peer(peer)?.state
     return reported && (state === 'alive' || state === 'suspect') ? reported : []
   }
 
@@ -216,7 +216,7 @@ export class Diagnosis {
 
   /** The live peers that cannot reach this one. */
   #complainants(): string[] {
-    const { name } = this.#parts.gossip
+    const { name } = this.#parts.view
     return [...this.#reported.keys()].filter((peer) =>
       this.of(peer).some(({ kind, subject }) => kind === 'address' && subject === name),
     )

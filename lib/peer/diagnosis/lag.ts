@@ -14,16 +14,16 @@ export class LagCheck {
   }
 
   check(now: number): void {
-    const { gossip } = this.#parts
-    const lags = gossip.lags(now)
+    const { view } = this.#parts
+    const lags = view.lags(now)
     if (lags === undefined && this.#since.size === 0) return
     const { readers = [], owners = [] } = lags ?? {}
     // A newcomer is expected to copy.
-    const peers = owners.length > 0 && gossip.hasJoined ? [gossip.name, ...readers] : readers
+    const peers = owners.length > 0 && view.hasJoined ? [view.name, ...readers] : readers
     this.#since = new Map(peers.map((peer) => [peer, this.#since.get(peer) ?? now]))
     for (const [peer, since] of this.#since) {
       if (now < since + patienceMs) continue
-      if (peer === gossip.name) this.#report(peer, `this peer lags behind the updates of ${firstFew(owners)}`)
+      if (peer === view.name) this.#report(peer, `this peer lags behind the updates of ${firstFew(owners)}`)
       else this.#report(peer, `${peer} lags behind the updates of this peer`)
     }
   }

@@ -16,19 +16,16 @@ export class LimitCheck {
 
   constructor(parts: CheckParts) {
     this.#parts = parts
-    this.#refused = parts.gossip.stats.refused
+    this.#refused = parts.view.stats.refused
   }
 
   check(now: number): void {
     if (now < this.#dueAt) return
     this.#dueAt = now + everyMs
-    const { gossip, problems } = this.#parts
-    const {
-      config,
-      stats: { refused },
-      tables: { stats: shared },
-    } = gossip
-    const { own, members } = gossip.census(now)
+    const { view, problems } = this.#parts
+    const { config, tableStats: shared } = view
+    const { refused } = view.stats
+    const { own, members } = view.census(now)
     this.#compare('maxStateBytes', own.stateBytes, config.maxStateBytes, 'delete keys, or raise it on all peers')
     this.#compare('maxEventBytes', own.eventBytes, config.maxEventBytes, 'shorten durationMS of events, or raise it')
     this.#compare('maxSharedBytes', shared.valueBytes, shared.limitBytes, 'delete entries, or raise it on all peers')

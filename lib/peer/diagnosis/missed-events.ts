@@ -27,9 +27,9 @@ export class MissedEventCheck {
   }
 
   #explain(sender: string): Finding {
-    const { gossip } = this.#parts
+    const { view } = this.#parts
     const isFull =
-      gossip.eventBytesOf(sender) >= gossip.config.maxEventBytes / 2 ||
+      view.eventBytesOf(sender) >= view.config.maxEventBytes / 2 ||
       this.#problemsOf(sender).some(({ subject }) => subject === 'maxEventBytes')
     if (isFull) {
       return {
@@ -39,7 +39,7 @@ export class MissedEventCheck {
         remedy: 'say fewer events there, or raise its maxEventBytes',
       }
     }
-    const paused = [gossip.name, sender].find((peer) => this.#problemsOf(peer).some(({ kind }) => kind === 'stall'))
+    const paused = [view.name, sender].find((peer) => this.#problemsOf(peer).some(({ kind }) => kind === 'stall'))
     if (paused !== undefined) {
       return {
         kind: 'loss',

@@ -1,13 +1,13 @@
 import type { Clock } from '../../common/time/clock.js'
 import type { SeedResult } from '../../common/seed-hints.js'
 import type { Reporter } from '../../common/warnings.js'
-import type { Gossip } from '../../gossip/gossip.js'
+import type { GossipView } from '../../gossip/views.js'
 import type { Transport } from '../../net/transport.js'
 import type { Problems } from '../health/problems.js'
 
 /** What the checks use of their peer. */
 export interface CheckParts {
-  readonly gossip: Gossip
+  readonly view: GossipView
   readonly clock: Clock
   readonly transport: Transport
   readonly problems: Problems

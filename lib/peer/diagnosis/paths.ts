@@ -52,10 +52,10 @@ export class PathCheck {
   }
 
   check(passedMs: number): void {
-    const { gossip, transport } = this.#parts
-    const { udp } = gossip.config
+    const { view, transport } = this.#parts
+    const { udp } = view.config
     const before = this.#unprovenMs
-    this.#unprovenMs = new Map(gossip.observersWithoutUDP.map((peer) => [peer, (before.get(peer) ?? 0) + passedMs]))
+    this.#unprovenMs = new Map(view.observersWithoutUDP.map((peer) => [peer, (before.get(peer) ?? 0) + passedMs]))
     for (const [peer, ms] of this.#unprovenMs) if (ms === (udp ? passedMs : settledMs)) this.doubt(peer)
     const { datagramsIn } = transport.traffic
     this.#silentMs = datagramsIn === this.#datagramsIn ? this.#silentMs + passedMs : 0
@@ -65,7 +65,7 @@ export class PathCheck {
   }
 
   #checkAddress(peer: string, doubt: Doubt): void {
-    const { gossip, transport, clock, problems } = this.#parts
+    const { view, transport, clock, problems } = this.#parts
     if (!this.#isAlive(peer)) return void this.#doubts.delete(peer)
     if (doubt.failures >= failuresMin) {
       problems.report(
@@ -86,7 +86,7 @@ export class PathCheck {
       if (isReached) this.#doubts.delete(peer)
     }
     // at the loopback address of a peer on another machine, this peer may reach itself
-    const isElsewhere = gossip.config.udp && this.#unprovenMs.has(peer) && isLocal(peer) && !isLocal(gossip.name)
+    const isElsewhere = view.config.udp && this.#unprovenMs.has(peer) && isLocal(peer) && !isLocal(view.name)
     if (isElsewhere) ended(false)
     else transport.reaches?.(peer).then(ended, () => ended(false))
   }
@@ -94,7 +94,7 @@ export class PathCheck {
   /** Returns whether the own address is wrong. */
   #checkOwnAddress(): boolean {
     const {
-      gossip: { name },
+      view: { name },
       problems,
     } = this.#parts
     const peers = this.#complainants()
@@ -114,8 +114,8 @@ export class PathCheck {
   }
 
   #checkUDP(): void {
-    const { gossip, transport, clock, problems } = this.#parts
-    const { heartbeatIntervalMs } = gossip.config
+    const { view, transport, clock, problems } = this.#parts
+    const { heartbeatIntervalMs } = view.config
     const patienceMs = (beats: number): number => Math.max(patienceMsMin, beats * heartbeatIntervalMs)
     const isSilent = this.#silentMs >= patienceMs(beatsWithoutAny)
     // a single datagram from the other side does not end the problem
@@ -123,7 +123,7 @@ export class PathCheck {
     // A paused process answers over TCP no more than over UDP.
     const hasTCP = (peer: string): boolean =>
       !this.#doubts.has(peer) &&
-      gossip.peer(peer, clock.now())?.muteMs === 0 &&
+      view.peer(peer, clock.now())?.muteMs === 0 &&
       transport.progressOf?.(peer) !== 'failing'
     const mute = [...this.#unprovenMs].filter(([peer, ms]) => ms >= msMin && hasTCP(peer))
     // a wrong clock makes peers refuse datagrams that do arrive
@@ -140,9 +140,9 @@ export class PathCheck {
   }
 
   #isAlive(peer: string): boolean {
-    const { gossip } = this.#parts
+    const { view } = this.#parts
     // A stopping peer may refuse connections on purpose.
-    return gossip.peer(peer)?.state === 'alive' && !gossip.hasClosedPort(peer)
+    return view.peer(peer)?.state === 'alive' && !view.hasClosedPort(peer)
   }
 }
 

@@ -69,7 +69,7 @@ export class RefusalCheck {
       case 'security:name':
         return found('address', 'uses the same address as this peer', 'give each peer its own option address or port')
       case 'security':
-        return this.#parts.gossip.config.identified
+        return this.#parts.view.config.identified
           ? found('key', 'fails the check of certificates', 'give all peers valid certificates of one authority in tls')
           : found('key', 'has another key, or none', 'give all peers the same options network and cluster')
       default:

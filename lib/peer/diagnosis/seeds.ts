@@ -72,16 +72,16 @@ export class SeedCheck {
   /** The warning for a peer that has met no other. None if it has no seeds or is one of them, as a first peer is. */
   warning(): Report | undefined {
     if (this.#hasMet || this.#aloneMs < unmetMs) return undefined
-    const { gossip, seeds } = this.#parts
+    const { view, seeds } = this.#parts
     const addresses = seeds.addresses().flatMap((seed) => [seed, ...seeds.addressesOf(seed)])
-    if (seeds.includes(gossip.name) || addresses.some((address) => seeds.isOwn(address, gossip.name))) return undefined
+    if (seeds.includes(view.name) || addresses.some((address) => seeds.isOwn(address, view.name))) return undefined
     const failures = [...(seeds.result === 'failed' ? ['the seed function (fails or hangs)'] : []), ...this.#silent()]
     if (failures.length === 0) return undefined
     const isRejected = addresses.some((address) => this.#rejections.has(address))
     return {
       code: 'ERR_ADDRESS',
       subject: 'seeds',
-      cause: `${gossip.name} has met no other peer for ${unmetMs / 1_000} s, and keeps trying its seeds`,
+      cause: `${view.name} has met no other peer for ${unmetMs / 1_000} s, and keeps trying its seeds`,
       detail: firstFew(failures, namedMax),
       remedy: isRejected ? rejectedRemedy : silentRemedy,
     }
@@ -100,7 +100,7 @@ export class SeedCheck {
   }
 
   #checkListing(passedMs: number, isAlone: boolean): void {
-    const { gossip, reporter } = this.#parts
+    const { view, reporter } = this.#parts
     const result = this.#parts.seeds.result
     this.#mislistedMs = result === 'unlisted' || result === 'shared' ? this.#mislistedMs + passedMs : 0
     // The warning stays a problem only while the peer is alone.
@@ -109,7 +109,7 @@ export class SeedCheck {
       return reporter.report({
         code: 'ERR_ADDRESS',
         subject: 'listed twice',
-        cause: `queue.peers() lists another live process as ${gossip.name}, so the two cannot meet`,
+        cause: `queue.peers() lists another live process as ${view.name}, so the two cannot meet`,
         remedy: 'give each peer an address at which the others reach it, or close the queue of a stopped peer',
       })
     }
@@ -143,12 +143,12 @@ export class SeedCheck {
 
   /** The seeds and their addresses, each with what is known of its silence. */
   #silent(): string[] {
-    const { gossip, seeds } = this.#parts
+    const { view, seeds } = this.#parts
     return seeds.addresses().flatMap((seed) => {
       const addresses = seeds.addressesOf(seed)
       if (addresses.length === 0) return `${seed} (DNS gives no address for the name)`
       return addresses
-        .filter((address) => !seeds.isOwn(address, gossip.name))
+        .filter((address) => !seeds.isOwn(address, view.name))
         .map((address) => {
           const isClosed = this.#failures.get(address) === 'refused'
           const why = isClosed ? 'nothing listens there' : (this.#rejections.get(address) ?? 'no answer')

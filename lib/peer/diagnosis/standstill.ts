@@ -29,8 +29,8 @@ export class StandstillCheck {
   }
 
   check(passedMs: number): void {
-    const { gossip, transport } = this.#parts
-    const awaited = gossip.awaited()
+    const { view, transport } = this.#parts
+    const awaited = view.awaited()
     if (awaited === undefined || transport.progressOf === undefined) {
       if (this.#waits.size > 0) this.#waits.clear()
       return
@@ -56,12 +56,12 @@ export class StandstillCheck {
 
   /** A blocked process sends no heartbeats either, so only the time between regular heartbeats counts. */
   #isOverdue(wait: Wait, peer: string, passedMs: number): boolean {
-    const { gossip } = this.#parts
-    const beat = gossip.peer(peer)?.beat ?? 0
+    const { view } = this.#parts
+    const beat = view.peer(peer)?.beat ?? 0
     wait.silentMs += passedMs
     if (beat !== wait.beat) {
       // An observer gets every second heartbeat.
-      wait.ms += Math.min(wait.silentMs, 2 * gossip.config.heartbeatIntervalMs + passedMs)
+      wait.ms += Math.min(wait.silentMs, 2 * view.config.heartbeatIntervalMs + passedMs)
       wait.silentMs = 0
       wait.beat = beat
     }
@@ -69,9 +69,9 @@ export class StandstillCheck {
   }
 
   #report(peers: readonly string[]): void {
-    const { gossip, problems } = this.#parts
+    const { view, problems } = this.#parts
     // A log whose signature is refused stands still too, and that problem names the cause.
-    if (gossip.config.identified && problems.counts.key > 0) return
+    if (view.config.identified && problems.counts.key > 0) return
     problems.report(
       {
         kind: 'tcp',

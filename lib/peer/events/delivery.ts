@@ -79,7 +79,7 @@ export class Delivery {
       }
       ignoresKeys = undefined
       if (lifecycle.isRunning) this.#deliver(notice)
-      else if (notice.kind === 'expired' && notice.peer === gossip.name) this.#postponed.push(notice)
+      else if (notice.kind === 'expired' && notice.peer === gossip.view.name) this.#postponed.push(notice)
       else if (notice.kind === 'incomplete') this.#deliverIncomplete(notice)
       else if (notice.kind === 'event') gossip.unheard(notice.peer, notice.sequence ?? Infinity)
     }
@@ -100,7 +100,7 @@ export class Delivery {
 
   /** Reports to observers that `set` and `say` return false, or true again. */
   backpressure(state: BackpressureMessage['state']): void {
-    if (channel.backpressure.hasSubscribers) channel.backpressure.publish({ self: this.#parts.gossip.name, state })
+    if (channel.backpressure.hasSubscribers) channel.backpressure.publish({ self: this.#parts.gossip.view.name, state })
   }
 
   #deliver(notice: Notice): void {
@@ -108,7 +108,7 @@ export class Delivery {
     const key = 'key' in notice ? userKey(notice.key) : ''
     if (key === undefined) return
     const { announcer, gossip } = this.#parts
-    const self = gossip.name
+    const self = gossip.view.name
     switch (kind) {
       case 'set':
         return this.#deliverSet(notice.peer, key, notice.value, notice.deadline)
@@ -162,7 +162,7 @@ export class Delivery {
     const bytes = cause === 'maxValueBytes' ? limit - stampBytes : limit
     const why = cause === 'source' ? 'that of the peer that passed them on' : `its ${cause} is ${bytes}`
     const reason = `${by} leaves out entries of ${owner} that are over the limit: ${why}`
-    this.#parts.rejected(by === this.#parts.gossip.name ? owner : by, reason, 'size:entries')
+    this.#parts.rejected(by === this.#parts.gossip.view.name ? owner : by, reason, 'size:entries')
     const remedy = 'give all peers the same limits'
     this.#parts.reporter.report({ code: 'ERR_TOO_LARGE', subject: reason, cause: reason, remedy })
   }
@@ -196,7 +196,7 @@ export class Delivery {
 
   #deliverPeer(name: string, incarnation: number, encoded: Uint8Array): void {
     const { announcer, gossip, state } = this.#parts
-    if (channel.new.hasSubscribers) channel.new.publish({ self: gossip.name, peer: name })
+    if (channel.new.hasSubscribers) channel.new.publish({ self: gossip.view.name, peer: name })
     const { host: address, port } = parseAddress(name)
     const metadata = encoded.length === 0 ? undefined : state.decode(name, encoded, 0)
     if (metadata === undecodable) return

@@ -1,6 +1,6 @@
 import { Distribution } from '../../common/pure/distribution.js'
 import type { Notice } from '../../gossip/effects.js'
-import type { Gossip } from '../../gossip/gossip.js'
+import type { GossipView } from '../../gossip/views.js'
 import type { GossipCensus, GossipStats } from '../../gossip/stats.js'
 import type { Clock } from '../../common/time/clock.js'
 import { userKey } from '../names.js'
@@ -10,7 +10,7 @@ import { setAt } from '../stamps.js'
 
 /** What counters are read from. */
 export interface CountersParts {
-  readonly gossip: Gossip
+  readonly view: GossipView
   readonly clock: Clock
   readonly transport: Transport
   readonly rejections: Rejections
@@ -61,26 +61,26 @@ export class Counters {
 
   /** Own name. */
   get name(): string {
-    return this.#parts.gossip.name
+    return this.#parts.view.name
   }
 
   /** Number of this incarnation: as a rule unix ms of its start. */
   get incarnation(): number {
-    return this.#parts.gossip.incarnation
+    return this.#parts.view.incarnation
   }
 
   /** Heartbeats of this incarnation, refutations included. */
   get heartbeats(): number {
-    return this.#parts.gossip.peer(this.name)?.beat ?? 0
+    return this.#parts.view.peer(this.name)?.beat ?? 0
   }
 
   get stats(): GossipStats {
-    return this.#parts.gossip.stats
+    return this.#parts.view.stats
   }
 
   /** Counts peers, keys and events; takes time with the number of peers. */
   census(): GossipCensus {
-    return this.#parts.gossip.census(this.#parts.clock.now())
+    return this.#parts.view.census(this.#parts.clock.now())
   }
 
   /** Network traffic of this incarnation. */
@@ -95,8 +95,8 @@ export class Counters {
 
   /** Bytes that wait on the connections to all live peers. */
   get queuedBytes(): number {
-    const { gossip, transport } = this.#parts
-    return gossip.peers('live').reduce((sum, peer) => sum + transport.backlog(peer), 0)
+    const { view, transport } = this.#parts
+    return view.peers('live').reduce((sum, peer) => sum + transport.backlog(peer), 0)
   }
 
   /** Messages, sections and entries whose kind only a later release knows. */

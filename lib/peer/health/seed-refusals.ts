@@ -1,6 +1,6 @@
 import type { RejectionKind } from '../../common/pure/rejection-cause.js'
 import type { Clock } from '../../common/time/clock.js'
-import type { Gossip } from '../../gossip/gossip.js'
+import type { GossipView } from '../../gossip/views.js'
 
 /** A refusal this soon after the start shows that this peer does not belong to the seed's cluster. */
 const earlyMs = 5_000
@@ -16,7 +16,7 @@ const remedies: Partial<Record<RejectionKind, string>> = {
   blocked: 'open its port for TCP and UDP, both ways',
 }
 
-type SeedStates = Pick<Gossip, 'isJoined' | 'peers' | 'seedAddresses'>
+type SeedStates = Pick<GossipView, 'isJoined' | 'peers' | 'seedAddresses'>
 
 /** A seed that refuses this peer. */
 export interface SeedRefusal {
@@ -33,7 +33,7 @@ export interface SeedRefusal {
  * it, the peer is not ready. A rolling upgrade stops then instead of splitting the cluster.
  */
 export class SeedRefusals {
-  readonly #gossip: SeedStates
+  readonly #view: SeedStates
   readonly #clock: Pick<Clock, 'now'>
   /** Seeds, without this peer's own address. */
   readonly #seeds: () => readonly string[]
@@ -41,8 +41,8 @@ export class SeedRefusals {
   readonly #refusals = new Map<string, { refusal: SeedRefusal; kind: RejectionKind; lastAt: number }>()
   #startedAt = 0
 
-  constructor(gossip: SeedStates, clock: Pick<Clock, 'now'>, seeds: () => readonly string[]) {
-    this.#gossip = gossip
+  constructor(view: SeedStates, clock: Pick<Clock, 'now'>, seeds: () => readonly string[]) {
+    this.#view = view
     this.#clock = clock
     this.#seeds = seeds
   }
@@ -56,7 +56,7 @@ export class SeedRefusals {
   /** Notes a refusal at either end of a connection to an address. Only seeds and their addresses count. */
   add(address: string, reason: string, kind: RejectionKind): void {
     if (remedies[kind] === undefined) return
-    if (!this.#seeds().includes(address) && this.#gossip.seedAddresses?.includes(address) !== true) return
+    if (!this.#seeds().includes(address) && this.#view.seedAddresses?.includes(address) !== true) return
     const now = this.#clock.now()
     const since = this.#refusals.get(address)?.refusal.since ?? now
     this.#refusals.set(address, { refusal: { address, reason, since }, kind, lastAt: now })
@@ -65,7 +65,7 @@ export class SeedRefusals {
   /** The seeds that refuse this peer at present. */
   get standing(): readonly SeedRefusal[] {
     for (const [address, { lastAt }] of this.#refusals) {
-      if (lastAt < this.#clock.now() - standsMs || this.#gossip.isJoined(address)) this.#refusals.delete(address)
+      if (lastAt < this.#clock.now() - standsMs || this.#view.isJoined(address)) this.#refusals.delete(address)
     }
     return [...this.#refusals.values()].map(({ refusal }) => refusal)
   }
@@ -78,7 +78,7 @@ export class SeedRefusals {
     const standing = this.standing
     const [first] = this.#refusals.values()
     if (first === undefined) return undefined
-    const live = this.#gossip.peers('live').length
+    const live = this.#view.peers('live').length
     const early = standing.filter(
       ({ address, since }) => since < this.#startedAt + earlyMs && this.#seeds().includes(address),
     )

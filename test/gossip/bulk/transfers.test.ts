@@ -41,7 +41,7 @@ function source(sizes: readonly number[]) {
         if ('kind' in header && header.kind === Message.part)
           parts.push({ ...readPartHead(reader), bytes: reader.left })
       }
-      gossip.backlog(stranger, 0, cluster.now)
+      gossip.connections.backlog(stranger, 0, cluster.now)
     }
     return { parts, bytes: parts.reduce((sum, part) => sum + part.bytes, 0) }
   }
@@ -56,9 +56,9 @@ t.test('a pull gets no more than the largest window, even if it asks for more', 
 t.test('a pull by datagram gets no answer, and one of too many logs is rejected', async (t) => {
   const { gossip, pull } = source([10_000])
   t.equal(pull({ via: 'datagram' }).parts.length, 0)
-  t.equal(gossip.stats.rejected, 0)
+  t.equal(gossip.view.stats.rejected, 0)
   t.equal(pull({ logs: listedLogsMax + 1 }).parts.length, 0)
-  t.equal(gossip.stats.rejected, 1)
+  t.equal(gossip.view.stats.rejected, 1)
   t.ok(pull({ logs: listedLogsMax }).bytes > 10_000)
 })
 

@@ -16,7 +16,7 @@ t.test('a stranger at the address of a member that left stays apart, also when t
   seed.gossip.beginLeave(cluster.now, cluster.now + 5_000)
   seed.perform()
   cluster.run(5_000)
-  t.strictSame([stranger.gossip.peers('all'), stranger.gossip.isFounder], [[], true])
+  t.strictSame([stranger.gossip.view.peers('all'), stranger.gossip.view.isFounder], [[], true])
 })
 
 t.test('a member that vanished is called although a seed is alive', async (t) => {
@@ -26,7 +26,7 @@ t.test('a member that vanished is called although a seed is alive', async (t) =>
   cluster.run(30_000)
   const again = cluster.again(worker).start(cluster.now)
   cluster.run(1_500)
-  t.strictSame([again.live().length, again.gossip.isFounder], [2, false])
+  t.strictSame([again.live().length, again.gossip.view.isFounder], [2, false])
 })
 
 for (const listed of [[0, 2], [2], []]) {

@@ -40,7 +40,7 @@ t.test(
     silent.silent = true
     const unanswered = cluster.add().start(1, [silent])
     t.ok(untilJoined(cluster, unanswered) >= 5_000)
-    for (const { gossip } of [first, known, alone, unanswered]) t.ok(gossip.isFounder && gossip.isComplete)
+    for (const { gossip } of [first, known, alone, unanswered]) t.ok(gossip.view.isFounder && gossip.view.isComplete)
     t.strictSame(unanswered.reported('founded'), [{ kind: 'founded', unanswered: [silent.name] }])
   },
 )
@@ -54,7 +54,7 @@ t.test('a restarted seed copies from the members that dial it, however long it w
     cluster.run(awayMs)
     const again = cluster.again(seed).start(cluster.now)
     untilJoined(cluster, again, 1_500)
-    t.strictSame([again.keys(member), again.gossip.isFounder], [['key'], false], `${awayMs} ms`)
+    t.strictSame([again.keys(member), again.gossip.view.isFounder], [['key'], false], `${awayMs} ms`)
     t.strictSame(member.live(), [again.name], 'its donor knows it')
   }
 })
@@ -70,7 +70,7 @@ t.test('a restarted peer that is no seed copies from its former cluster, also ov
     cluster.delay = () => 400
     const again = cluster.again(other).start(cluster.now)
     untilJoined(cluster, again)
-    t.strictSame([again.keys(holder), again.gossip.isFounder], [['key'], false], `${awayMs} ms`)
+    t.strictSame([again.keys(holder), again.gossip.view.isFounder], [['key'], false], `${awayMs} ms`)
   }
 })
 
@@ -79,7 +79,7 @@ t.test('a rejected peer, and those that join through it, are not complete until 
   const peer = cluster.add()
   let rejections = 1
   peer.gossip.start(peer.name, 1, cluster.now, { rejections: () => rejections })
-  peer.gossip.join(cluster.add().name)
+  peer.gossip.seeds.add(cluster.add().name)
   peer.up = true
   peer.perform()
   untilJoined(cluster, peer)
@@ -87,10 +87,10 @@ t.test('a rejected peer, and those that join through it, are not complete until 
   cluster.run(10_000)
   const chain = [peer, second, join(cluster, second)]
   cluster.run(60_000)
-  for (const { gossip } of chain) t.strictSame([gossip.hasJoined, gossip.isComplete], [true, false])
+  for (const { gossip } of chain) t.strictSame([gossip.view.hasJoined, gossip.view.isComplete], [true, false])
   rejections = 0
   cluster.run(1_000)
-  for (const { gossip } of chain) t.ok(gossip.isComplete)
+  for (const { gossip } of chain) t.ok(gossip.view.isComplete)
 })
 
 t.test('the sides of a long partition find each other again without a seed', async (t) => {
@@ -99,7 +99,7 @@ t.test('the sides of a long partition find each other again without a seed', asy
   seed.leave()
   cluster.cut(a, b)
   cluster.run(120_000)
-  t.strictSame(a.gossip.peers('all'), [])
+  t.strictSame(a.gossip.view.peers('all'), [])
   cluster.cut(a, b, false)
   cluster.until(() => cluster.isWhole(), 20_000)
 })
@@ -112,9 +112,9 @@ t.test('a forgotten address is not tried when its seed list has dropped it', asy
     [a, b],
     [b, a],
   ] as const)
-    peer.gossip.listSeed('peers:9000', [other.name], cluster.now)
+    peer.gossip.seeds.list('peers:9000', [other.name], cluster.now)
   cluster.cut(a, b)
-  for (const peer of [a, b]) peer.gossip.listSeed('peers:9000', [], cluster.now)
+  for (const peer of [a, b]) peer.gossip.seeds.list('peers:9000', [], cluster.now)
   cluster.run(120_000)
   cluster.cut(a, b, false)
   cluster.run(120_000)
@@ -157,7 +157,7 @@ t.test('a peer whose seeds are down has joined when another one finds it', async
   cluster.run(2_000)
   first.start(cluster.now, [down])
   cluster.run(2_000)
-  late.gossip.join(first.name, true, cluster.now)
+  late.gossip.seeds.add(first.name, 'added', cluster.now)
   late.perform()
   untilJoined(cluster, first)
   t.strictSame(first.keys(late), ['key'])
@@ -276,7 +276,7 @@ t.test('a peer that joins through newcomers holds what their cluster holds', asy
     for (let i = 0; i < length; i++) last = join(cluster, last)
     untilJoined(cluster, last)
     t.equal(keysOf(last, others), 400, `through ${length}`)
-    t.ok(last.gossip.isComplete)
+    t.ok(last.gossip.view.isComplete)
   }
 })
 
@@ -289,7 +289,7 @@ t.test('of newcomers that have only each other as seeds, one founds the cluster'
     untilJoined(cluster, peer, 1_500)
     t.equal(keysOf(peer, peers), 5)
   }
-  t.equal(peers.filter(({ gossip }) => gossip.isFounder).length, 1)
+  t.equal(peers.filter(({ gossip }) => gossip.view.isFounder).length, 1)
 })
 
 t.test('a restarted seed does not wait for its own former log', async (t) => {
@@ -300,7 +300,7 @@ t.test('a restarted seed does not wait for its own former log', async (t) => {
     cluster.run(3_000)
     // The others try their seed again just as it starts.
     const again = cluster.again(first).start(cluster.now)
-    again.gossip.join(cluster.add().name)
+    again.gossip.seeds.add(cluster.add().name)
     second.gossip.exchange(cluster.now)
     t.ok(untilJoined(cluster, again, 60_000) < 1_500, `seed ${seed}`)
   }
@@ -317,9 +317,9 @@ t.test('a peer that gives up with a part knows that, until the rest has arrived'
   cluster.cut(first, late)
   untilJoined(cluster, late, 6_000)
   t.ok(late.keys(first).length < 2_000)
-  t.notOk(late.gossip.isComplete)
+  t.notOk(late.gossip.view.isComplete)
   cluster.cut(first, late, false)
-  cluster.until(() => late.gossip.isComplete, 20_000)
+  cluster.until(() => late.gossip.view.isComplete, 20_000)
   t.equal(late.keys(first).length, 2_000)
   t.equal(late.reported('joined').length, 1)
 })
@@ -366,5 +366,5 @@ t.test('a newcomer whose dial was refused joins as soon as that seed connects to
   cluster.cut(newcomer, seed, false)
   newcomer.refused(seed.name)
   t.ok(untilJoined(cluster, newcomer) < 100, 'a stopping seed may be gone after the pause between two dials')
-  t.strictSame([newcomer.gossip.isComplete, newcomer.gossip.isFounder], [true, false])
+  t.strictSame([newcomer.gossip.view.isComplete, newcomer.gossip.view.isFounder], [true, false])
 })

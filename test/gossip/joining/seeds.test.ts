@@ -136,10 +136,10 @@ t.test('a stopped seed gets one dial and one probe a second, also if no datagram
   const counts = refusals(cluster, peer)
   seed.leave()
   cluster.run(5_000)
-  const before = peer.gossip.stats.exchanges.regular
+  const before = peer.gossip.view.stats.exchanges.regular
   cluster.run(5_000)
   t.strictSame(counts.slice(5, 10), [1, 1, 1, 1, 1])
-  t.equal(peer.gossip.stats.exchanges.regular - before, 10)
+  t.equal(peer.gossip.view.stats.exchanges.regular - before, 10)
 })
 
 t.test('two seeds that refuse each other pause between dials, also if no datagram holds their logs', async (t) => {

@@ -103,7 +103,7 @@ t.test('the self-check finds work that a rest would skip', async (t) => {
   const cluster = idleCluster(3)
   const { gossip } = cluster.peers[1]!
   untilResting(cluster, cluster.peers[1]!)
-  gossip.join('10.9.9.9:9000')
+  gossip.seeds.add('10.9.9.9:9000')
   t.throws(() => gossip.rest(cluster.now), /broken invariant/)
 })
 
@@ -211,6 +211,6 @@ t.test('a peer that is alone goes on counting its heartbeats', async (t) => {
   const cluster = new Cluster()
   const { gossip, name } = cluster.add().start(1)
   cluster.run(10_000)
-  const beat = gossip.peer(name)!.beat
+  const beat = gossip.view.peer(name)!.beat
   t.ok(beat >= 19 && beat <= 22, `${beat} in ten seconds`)
 })

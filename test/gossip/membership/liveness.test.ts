@@ -62,7 +62,8 @@ long('observers keep their turns while others join', async (t) => {
   for (let i = 0; i < 140; i++) {
     if (i % 7 === 0) cluster.add().start(1, first.slice(0, 1))
     cluster.run(100)
-    for (const one of first) for (const other of first) if (one.gossip.peer(other.name, cluster.now)!.phi > 1) late++
+    for (const one of first)
+      for (const other of first) if (one.gossip.view.peer(other.name, cluster.now)!.phi > 1) late++
   }
   t.ok(late < 35, `${late} heartbeats are late`)
 })
@@ -83,22 +84,25 @@ t.test('a live peer that refused a connection refutes its death at once', async 
 t.test('unanswered bytes on a connection count as lag until the peer answers', async (t) => {
   const cluster = Cluster.formed(3, {}, 5)
   const [one, other] = [cluster.peers[0]!, cluster.peers[1]!]
-  const mute = (): (number | undefined)[] => [one.gossip.stats.lagMs, one.gossip.peer(other.name, cluster.now)?.muteMs]
+  const mute = (): (number | undefined)[] => [
+    one.gossip.view.stats.lagMs,
+    one.gossip.view.peer(other.name, cluster.now)?.muteMs,
+  ]
   other.silent = true
-  one.gossip.unanswered(other.name, 1_000, cluster.now)
+  one.gossip.connections.unanswered(other.name, 1_000, cluster.now)
   one.perform()
   t.strictSame(mute(), [0, 0], 'the peer is asked for an echo first')
-  one.gossip.unanswered(other.name, 2_000, cluster.now)
+  one.gossip.connections.unanswered(other.name, 2_000, cluster.now)
   t.strictSame(mute(), [2_000, 2_000])
   cluster.run(500)
   t.strictSame(mute()[1], 2_500)
   other.silent = false
-  one.gossip.unanswered(other.name, 2_500, cluster.now)
+  one.gossip.connections.unanswered(other.name, 2_500, cluster.now)
   one.perform()
   cluster.run(100)
   t.strictSame(mute(), [0, 0], 'the echo came over the connection')
-  one.gossip.unanswered(other.name, 2_000, cluster.now)
-  one.gossip.linkUp(other.name, cluster.now)
+  one.gossip.connections.unanswered(other.name, 2_000, cluster.now)
+  one.gossip.connections.linkUp(other.name, cluster.now)
   t.strictSame(mute(), [0, 0], 'the connection was replaced')
 })
 
@@ -200,12 +204,12 @@ t.test('a peer that both rings missed has the key within 200 ms', async (t) => {
 t.test('constant changes cause at most four follow-up heartbeats a second', async (t) => {
   const cluster = Cluster.formed(12)
   const [origin, other] = [cluster.peers[0]!, cluster.peers[1]!]
-  const before = other.gossip.stats.sent.liveness.messages
+  const before = other.gossip.view.stats.sent.liveness.messages
   for (let i = 0; i < 100; i++) {
     origin.set('k', String(i))
     cluster.run(20)
   }
-  const perSecond = (other.gossip.stats.sent.liveness.messages - before) / 2
+  const perSecond = (other.gossip.view.stats.sent.liveness.messages - before) / 2
   t.ok(perSecond <= 14, `${perSecond} messages a second; each heartbeat goes to two peers, and two are regular`)
 })
 
@@ -228,9 +232,9 @@ t.test('a refutation ends a suspicion at a peer that learned its heartbeat earli
   cluster.run(2)
   const from = (peer: Peer): typeof held => held.filter((message) => message[2] === peer.name)
   for (const message of [from(suspect).at(-1)!, from(accuser)[0]!]) receive(...message)
-  t.equal(other.gossip.peer(suspect.name)?.state, 'suspect')
+  t.equal(other.gossip.view.peer(suspect.name)?.state, 'suspect')
   receive(...from(suspect)[0]!)
-  t.equal(other.gossip.peer(suspect.name)?.state, 'alive')
+  t.equal(other.gossip.view.peer(suspect.name)?.state, 'alive')
 })
 
 /** Splits a cluster in halves for ten seconds, in which each peer writes. Returns what the healing costs each peer. */

@@ -95,7 +95,7 @@ for (const size of [20, 100]) {
     burst(cluster, origin)
     cluster.run(1_000)
     t.same(
-      others.filter(({ gossip }) => gossip.stats.received.news.bytes < 5_000 * 100).map(({ name }) => name),
+      others.filter(({ gossip }) => gossip.view.stats.received.news.bytes < 5_000 * 100).map(({ name }) => name),
       [],
     )
     t.ok(others.every((other) => other.get(origin, 'k4999') !== undefined))
@@ -106,7 +106,7 @@ long('a burst waits 100 ms for a congested connection, and then goes around it',
   for (let i = 1; i < 20; i += 3) {
     const cluster = Cluster.formed(20)
     const [origin, slow] = [cluster.peers[0]!, cluster.peers[i]!]
-    origin.gossip.backlog(slow.name, 1 << 20, cluster.now)
+    origin.gossip.connections.backlog(slow.name, 1 << 20, cluster.now)
     burst(cluster, origin)
     cluster.run(130)
     t.ok(
@@ -220,7 +220,7 @@ t.test('the larger datagram of an earlier release is accepted, and relayed over 
   const reader = new Reader(batch)
   readHeader(reader, clusterTag(defaultConfig.cluster))
   // The arc reaches around the ring, up to the writer.
-  new DataView(batch.buffer).setUint32(reader.at + 1, writer.gossip.peer(writer.name)!.place)
+  new DataView(batch.buffer).setUint32(reader.at + 1, writer.gossip.view.peer(writer.name)!.place)
   const datagram = new Uint8Array([...batch, 0, 0, 0, 0])
   new DataView(datagram.buffer).setUint32(batch.length, sumBytes(sumStart, batch, 0, batch.length))
   relay.receive(datagram, 'datagram', writer.name)

@@ -28,8 +28,8 @@ for (const kind of ['heartbeat', 'digest']) {
     const { cluster, writer, reader, arrive } = withMessageInTransit(kind)
     writer.gossip.set('key', bytesOf('value'), undefined, cluster.now)
     arrive()
-    t.equal(writer.gossip.hasUnsharedWrites, true)
-    cluster.until(() => !writer.gossip.hasUnsharedWrites, 5_000)
+    t.equal(writer.gossip.view.hasUnsharedWrites, true)
+    cluster.until(() => !writer.gossip.view.hasUnsharedWrites, 5_000)
     t.equal(reader.get(writer, 'key'), 'value')
   })
 
@@ -40,9 +40,9 @@ for (const kind of ['heartbeat', 'digest']) {
     writer.gossip.beginLeave(cluster.now, cluster.now + 5_000)
     arrive()
     cluster.run(50)
-    t.equal(writer.gossip.unconfirmed, undefined, 'the stop waits')
+    t.equal(writer.gossip.view.unconfirmed, undefined, 'the stop waits')
     cluster.cut(writer, reader, false)
-    cluster.until(() => writer.gossip.unconfirmed !== undefined, 5_000)
+    cluster.until(() => writer.gossip.view.unconfirmed !== undefined, 5_000)
     t.equal(reader.get(writer, 'key'), 'value')
   })
 }

@@ -256,13 +256,13 @@ t.test('the wait for the own rate limit does not lower that limit', async (t) =>
     cluster.streamBytesPerMs = streamBytesPerMs
     for (let i = 0, until = cluster.now + ms; cluster.now < until; cluster.run(50)) {
       // Three seconds of writes wait all the time.
-      const { bytesPerSecondMax } = writer.gossip.stats
-      while (writer.gossip.stats.pendingBytes < Math.min(3 * bytesPerSecondMax, 600_000)) {
-        writer.gossip.say('event', new Uint8Array(5_000 + (i++ % 2)), 60_000, false, cluster.now)
+      const { bytesPerSecondMax } = writer.gossip.view.stats
+      while (writer.gossip.view.stats.pendingBytes < Math.min(3 * bytesPerSecondMax, 600_000)) {
+        writer.gossip.say('event', new Uint8Array(5_000 + (i++ % 2)), 60_000, 'at once', cluster.now)
       }
       writer.tick()
     }
-    return writer.gossip.stats.bytesPerSecondMax
+    return writer.gossip.view.stats.bytesPerSecondMax
   }
   const congested = rateAfter(50, 13_000)
   t.ok(congested < 100_000, `${congested} bytes a second`)

@@ -51,10 +51,10 @@ t.test('the events of a sender whose clock went back are heard once, whoever rem
   cluster.run(1_000)
   t.strictSame(heardBy(fresh), ['one', 'two'])
   cluster.cut(sender, remembers, false)
-  sender.gossip.join(remembers.name)
+  sender.gossip.seeds.add(remembers.name)
   sender.tick()
   cluster.run(3_000)
-  t.ok(sender.gossip.incarnation > 1_000_000)
+  t.ok(sender.gossip.view.incarnation > 1_000_000)
   sender.say('event', 'three')
   cluster.run(1_000)
   t.strictSame(

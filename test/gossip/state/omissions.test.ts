@@ -59,7 +59,7 @@ for (const isSigned of [false, true]) {
     const { cluster, writer, limited, add } = pair(low, isSigned)
     writeAround(cluster, writer)
     const late = add({}, limited)
-    cluster.until(() => late.gossip.hasJoined, 2_000)
+    cluster.until(() => late.gossip.view.hasJoined, 2_000)
     t.strictSame(late.keys(writer), writer.keys(writer))
     t.equal(late.reported('event').length, 2)
   })
@@ -77,7 +77,7 @@ t.test('if the owner is gone too, a newcomer gets the rest of its log, and repor
     ] as const) {
       const late = add(limits, limited)
       cluster.run(1_000)
-      t.strictSame([late.gossip.isComplete, late.keys(writer)], [true, ['after', 'before']])
+      t.strictSame([late.gossip.view.isComplete, late.keys(writer)], [true, ['after', 'before']])
       t.match(late.reported('incomplete')[0], { owner: writer.name, cause })
     }
   }
@@ -103,7 +103,7 @@ t.test('a peer without room reports that, serves no gap, and fetches the rest wh
   t.equal(limited.get(writer, 'grows'), undefined)
   for (const peer of [writer, limited]) t.match(peer.reported('incomplete'), [{ cause: 'maxStateBytes' }])
   const late = add({}, limited)
-  cluster.until(() => late.gossip.hasJoined, 2_000)
+  cluster.until(() => late.gossip.view.hasJoined, 2_000)
   t.equal(late.keys(writer).length, 201)
   for (let i = 0; i < 170; i++) writer.delete(`key ${i}`)
   cluster.run(3_000)
@@ -124,7 +124,7 @@ t.test('deleted keys make room at once, and their tombstones keep to a budget', 
   cluster.run(3_000)
   t.throws(() => writer.set('more', large), { code: 'ERR_TOO_LARGE' })
   t.strictSame([near.keys(writer), far.keys(writer)], [writer.keys(writer), writer.keys(writer)])
-  t.ok((writer.gossip.peer(writer.name)?.gcVersion ?? 0) > 0, 'the oldest were collected before their time')
+  t.ok((writer.gossip.view.peer(writer.name)?.gcVersion ?? 0) > 0, 'the oldest were collected before their time')
   t.strictSame(near.reported('incomplete'), [])
 })
 

@@ -32,7 +32,8 @@ async function atJoined(sim: Simulation, peer: Telepathine): Promise<unknown> {
 function loggedOf(peer: Telepathine, count: number): number {
   const { gossip } = (portOf(peer).owned(Shared) as Shared).tables.peer
   const now = portOf(peer).clock.now()
-  return Array.from({ length: count }, (_, i) => gossip.get(peer.name, `\0Mm\0key ${i}`, now)).filter(Boolean).length
+  return Array.from({ length: count }, (_, i) => gossip.view.get(peer.name, `\0Mm\0key ${i}`, now)).filter(Boolean)
+    .length
 }
 
 /** Bytes that all peers send during a step. */

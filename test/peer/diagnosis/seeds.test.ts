@@ -11,7 +11,7 @@ function checkOf(...addresses: string[]): SeedCheck {
     includes: () => false,
     isOwn: () => false,
   }
-  return new SeedCheck({ gossip: { name: 'self:1' }, problems: { counts: {} }, seeds } as CheckParts)
+  return new SeedCheck({ view: { name: 'self:1' }, problems: { counts: {} }, seeds } as CheckParts)
 }
 
 t.test('the warning is due after ten seconds, with the latest reason', async (t) => {

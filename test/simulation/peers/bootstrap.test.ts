@@ -14,7 +14,7 @@ t.test('peers that receive the message form a working cluster', async (t) => {
     peers.every((peer) => peer.live().length === 0),
     'no peer knows another',
   )
-  const newPeers = peers.map(({ name, gossip }) => ({ name, incarnation: gossip.incarnation }))
+  const newPeers = peers.map(({ name, gossip }) => ({ name, incarnation: gossip.view.incarnation }))
   const message = bootstrapMessage(newPeers, defaultConfig)
   for (const peer of peers.slice(1)) peer.transport?.frameArrives(message, nameOf(0))
   peers[0]?.transport?.frameArrives(bootstrapMessage(newPeers.toReversed(), defaultConfig), nameOf(29))
@@ -23,7 +23,7 @@ t.test('peers that receive the message form a working cluster', async (t) => {
     'each peer knows all others',
   )
   t.ok(
-    peers.every((peer) => peer.gossip.allUnderstand('newcomers')),
+    peers.every((peer) => peer.gossip.view.allUnderstand('newcomers')),
     'each peer knows the capabilities of all others',
   )
   world.run(3_000)

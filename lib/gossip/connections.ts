@@ -1,0 +1,67 @@
+import { crossings, thresholds } from '../common/pure/thresholds.js'
+import { disconnect } from './components.js'
+import type { Life } from './life.js'
+
+/** Takes what happens to the connections of a peer. A peer that does not run ignores it. */
+export class Connections {
+  readonly #life: Life
+
+  constructor(life: Life) {
+    this.#life = life
+  }
+
+  /** A connection to a peer is open. */
+  linkUp(peer: string, now: number): void {
+    if (this.#life.running === undefined) return
+    const { links, pulls, tables, broadcast, seeds } = this.#life.running
+    if (links.isConnected(peer)) {
+      pulls.interrupted(peer)
+      tables.reconnected(peer)
+    }
+    links.opened(peer)
+    broadcast.connected(peer)
+    seeds.connected(peer)
+    this.backlog(peer, 0, now)
+  }
+
+  /** A connection was closed, or could not be opened. */
+  linkDown(peer: string, how: 'closed' | 'refused' | 'unreachable', now: number): void {
+    const { running, leaving } = this.#life
+    if (running === undefined) return
+    this.#life.now = now
+    const { memberList, liveness, seeds, joining } = running
+    leaving?.changed(now)
+    if (how === 'closed') leaving?.closed(peer, now)
+    else leaving?.failed(peer)
+    if (how !== 'closed') joining.failed(peer, now)
+    disconnect(running, peer)
+    if (how !== 'closed') seeds.failed(peer, now)
+    const member = memberList.named(peer)
+    if (member === undefined) return
+    if (how === 'refused' && member.state === 'dead' && leaving !== undefined) member.editContact().wasRefused = true
+    liveness.linkDown(member, how, now)
+  }
+
+  /** Bytes sent over a connection have been unanswered for `ms`. */
+  unanswered(peer: string, ms: number, now: number): void {
+    this.#life.now = now
+    this.#life.running?.links.unanswered(peer, ms, now)
+  }
+
+  /** Reports the bytes queued for a peer: after each send over its connection, and when it has drained. */
+  backlog(peer: string, bytes: number, now: number): void {
+    if (this.#life.running === undefined) return
+    this.#life.now = now
+    const { memberList, transfers, tables, broadcast } = this.#life.running
+    const member = memberList.named(peer)
+    if (member !== undefined) {
+      const contact = member.editContact()
+      if (bytes < contact.queuedBytes) broadcast.unblock()
+      contact.queuedBytes = bytes
+      if (bytes < thresholds.queuedBytesHigh) contact.fullSince = Infinity
+      else crossings.queuedBytesHigh++
+    }
+    transfers.pump(peer, bytes, now)
+    tables.backlog(peer, bytes, now)
+  }
+}

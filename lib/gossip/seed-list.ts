@@ -1,0 +1,50 @@
+import type { SeedKind } from './joining/seeds.js'
+import type { Life } from './life.js'
+
+/** Holds the seeds, which survive `leave` and `start`, and takes their look-ups. `joining/seeds.ts` dials them. */
+export class SeedList {
+  readonly #life: Life
+  readonly #own: { readonly name: string }
+  readonly #kinds = new Map<string, SeedKind>()
+  #hasFunction = false
+
+  constructor(life: Life, own: { readonly name: string }) {
+    this.#life = life
+    this.#own = own
+  }
+
+  /** Whether there is a seed or a seed function. */
+  get hasAny(): boolean {
+    return this.#kinds.size > 0 || this.#hasFunction
+  }
+
+  entries(): Iterable<[string, SeedKind]> {
+    return this.#kinds
+  }
+
+  /** Adds a seed, which is contacted until it answers. Returns false for a known seed and for the own address. */
+  add(address: string, kind: SeedKind = 'given', now = this.#life.now): boolean {
+    if (address === this.#own.name) return false
+    const { running } = this.#life
+    const known = this.#kinds.get(address)
+    this.#kinds.set(address, known ?? kind)
+    running?.seeds.add(address, known ?? kind)
+    if (known === undefined && running?.memberList.liveCount === 0) running.joining.start(now)
+    return known === undefined
+  }
+
+  /** Announces, before the start, that {@link SeedList.list} will bring the addresses of a function. */
+  expectFunction(): void {
+    this.#hasFunction = true
+  }
+
+  /** Sets the addresses that a seed stands for, until `leave`. Addresses that are not live members are contacted. */
+  list(seed: string, addresses: readonly string[], now: number): void {
+    this.#life.running?.seeds.list(seed, addresses, now)
+  }
+
+  /** Whether a host name or the seed function has yet to list its addresses. */
+  set isLookingUp(isLookingUp: boolean) {
+    if (this.#life.running !== undefined) this.#life.running.joining.isLookingUp = isLookingUp
+  }
+}

@@ -1,0 +1,59 @@
+/**
+ * Maps the names of `Gossip` between releases, so that either release's simulator can run the other's class. Up to
+ * 1.6.0 it has the members of `view`, `seeds` and `connections` itself. Up to 1.5.0 two more methods have other names.
+ */
+import { seededRandom } from '../lib/common/pure/random.js'
+import type { Connections } from '../lib/gossip/connections.js'
+import { defaultConfig } from '../lib/gossip/config.js'
+import type { Gossip } from '../lib/gossip/gossip.js'
+import type { SeedList } from '../lib/gossip/seed-list.js'
+import type { GossipView } from '../lib/gossip/views.js'
+
+type Method = (...args: unknown[]) => unknown
+/** An instance of an earlier class. */
+type Flat = Readonly<Record<'join' | 'say' | 'drain' | 'nextWake', Method> & { takeEffects?: Method }>
+
+/** Gives the class of any release the names of this one. */
+export function withPresentNames(Machine: typeof Gossip): typeof Gossip {
+  if (Object.hasOwn(new Machine(defaultConfig, seededRandom(0)), 'view')) return Machine
+  const flat = Machine.prototype as unknown as Flat
+  class Mapped extends Machine {
+    override readonly view = this as unknown as GossipView
+    override readonly connections = this as unknown as Connections
+    override readonly seeds = {
+      add: (address, kind, now) => flat.join.call(this, address, kind === 'added', now),
+    } as SeedList
+
+    override say(...[event, value, lifetimeMs, haste, ...rest]: Parameters<Gossip['say']>): boolean {
+      return flat.say.call(this, event, value, lifetimeMs, haste === 'may wait', ...rest) as boolean
+    }
+  }
+  if (flat.takeEffects === undefined)
+    Object.assign(Mapped.prototype, { takeEffects: flat.drain, planWake: flat.nextWake })
+  return Mapped
+}
+
+/** Gives the class of this release the names that earlier simulators call. */
+export function withEarlierNames(Machine: typeof Gossip): typeof Gossip {
+  return class extends Machine {
+    readonly drain = this.takeEffects.bind(this)
+    readonly nextWake = this.planWake.bind(this)
+    readonly join = this.seeds.add.bind(this.seeds)
+    readonly get = this.view.get.bind(this.view)
+    readonly keys = this.view.keys.bind(this.view)
+    readonly peer = this.view.peer.bind(this.view)
+    readonly peers = this.view.peers.bind(this.view)
+    readonly membershipMessages = this.view.membershipMessages.bind(this.view)
+    readonly linkUp = this.connections.linkUp.bind(this.connections)
+    readonly linkDown = this.connections.linkDown.bind(this.connections)
+    readonly backlog = this.connections.backlog.bind(this.connections)
+
+    get name(): string {
+      return this.view.name
+    }
+
+    get incarnation(): number {
+      return this.view.incarnation
+    }
+  }
+}
