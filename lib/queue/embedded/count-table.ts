@@ -37,7 +37,8 @@ export class CountTable {
   end(): void {
     for (const [service, changes] of this.#changes) {
       const [ready, later, held, dead] = this.#table.get(['count', service]) ?? [0, 0, 0, 0]
-      const sums: CountRow = [ready + changes[0], later + changes[1], held + changes[2], dead + changes[3]]
+      const [moreReady, moreLater, moreHeld, moreDead] = changes
+      const sums: CountRow = [ready + moreReady, later + moreLater, held + moreHeld, dead + moreDead]
       if (sums.every((sum) => sum === 0)) this.#table.remove(['count', service])
       else this.#table.put(['count', service], sums)
     }

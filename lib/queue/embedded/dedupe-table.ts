@@ -30,8 +30,9 @@ export class DedupeTable {
 
   get(id: string): LatestJob | undefined {
     const row = this.#table.get(['dedupe', id])
-    if (row?.[0] !== version) return undefined
-    const [, token, earlier, attempts, expiresAt, blob] = row
+    if (row === undefined) return undefined
+    const [rowVersion, token, earlier, attempts, expiresAt, blob] = row
+    if (rowVersion !== version) return undefined
     return { token, earlier: earlier || undefined, attempts, expiresAt, blob: blob || undefined }
   }
 

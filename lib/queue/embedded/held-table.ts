@@ -63,7 +63,7 @@ export class HeldTable {
   // ---- in a transaction
 
   has({ token, process, batch }: HeldJob): boolean {
-    return this.#batch(process, batch).attempts.has(token)
+    return this.#batch(['held', process, batch]).attempts.has(token)
   }
 
   /** Registers a process whose jobs count their losses. */
@@ -71,8 +71,8 @@ export class HeldTable {
     this.#table.put(markOf(process), [0, false])
   }
 
-  put({ token, attempt, losses, process, batch }: HeldJob, isParked: boolean): void {
-    const held = this.#batch(process, batch)
+  put({ token, attempt, losses, process, batch }: HeldJob, { isParked }: { isParked: boolean }): void {
+    const held = this.#batch(['held', process, batch])
     held.attempts.set(token, isParked ? parkedAttempt(attempt) : attempt)
     held.isChanged = true
     if (attempt > firstAttempt) this.#table.put(['losses', process, batch, token], [losses, isParked])
@@ -81,19 +81,19 @@ export class HeldTable {
   /** Returns whether the job was held. */
   remove({ token, attempt, process, batch }: HeldJob): boolean {
     if (attempt > firstAttempt) this.#table.remove(['losses', process, batch, token])
-    return removeFrom(this.#batch(process, batch), token)
+    return removeFrom(this.#batch(['held', process, batch]), token)
   }
 
   /** Removes a job from the batch of any process. Returns that process; undefined if none had it. */
   removeToken(token: string): string | undefined {
-    for (const { key, value } of this.#table.all(['held'])) if (value.includes(token)) this.#batch(key[1], key[2])
+    for (const { key, value } of this.#table.all(['held'])) if (value.includes(token)) this.#batch(key)
     for (const batch of this.#batches.values()) if (removeFrom(batch, token)) return batch.process
     return undefined
   }
 
   /** Removes and returns all jobs of a process that has no `life` any more. */
   removeProcess(process: string): LeftJob[] {
-    for (const { key } of this.#table.all(['held', process])) this.#batch(process, key[2])
+    for (const { key } of this.#table.all(['held', process])) this.#batch(key)
     const isMarked = this.#table.has(markOf(process))
     const jobs: LeftJob[] = []
     for (const [batch, held] of this.#batches) {
@@ -106,7 +106,10 @@ export class HeldTable {
       held.isChanged = true
     }
     // An earlier release leaves these entries behind when it removes a process.
-    for (const { key } of this.#table.all(['losses'])) if (!this.#table.has(['life', key[1]])) this.#table.remove(key)
+    for (const { key } of this.#table.all(['losses'])) {
+      const [, holder] = key
+      if (!this.#table.has(['life', holder])) this.#table.remove(key)
+    }
     return jobs
   }
 
@@ -125,10 +128,11 @@ export class HeldTable {
   }
 
   /** A batch as this transaction has changed it so far. */
-  #batch(process: string, batch: number): HeldBatch {
+  #batch(key: Key<'held'>): HeldBatch {
+    const [, process, batch] = key
     let known = this.#batches.get(batch)
     if (known === undefined) {
-      const row = this.#table.get(['held', process, batch]) ?? []
+      const row = this.#table.get(key) ?? []
       const attempts = new Map<string, number>()
       for (let at = 0; at < row.length; at += 2) attempts.set(String(row[at]), Number(row[at + 1]))
       this.#batches.set(batch, (known = { process, attempts, isChanged: false }))

@@ -1,14 +1,12 @@
 /** The items of stores, in the same table as the jobs of the embedded queue. */
 import { TelepathineError } from '../../common/errors.js'
 import type { Item, ItemChange, ItemRange, ItemResult } from '../engine.js'
-import { type Row, type Table, type TableEntry, TypedTable } from './table.js'
+import { type Key, type Row, type Table, type TableEntry, TypedTable } from './table.js'
 
 const version = 1
 /** A page ends after this many items or bytes, so that it holds up neither the event loop nor other writers. */
 const pageMax = 1_000
 const pageBytesMax = 16 << 20
-
-type Place = ['item', store: string, key: string]
 
 export class ItemTable {
   readonly #table: TypedTable
@@ -24,7 +22,8 @@ export class ItemTable {
 
   /** @throws TelepathineError `ERR_QUEUE` if a later release stored the item */
   change(store: string, key: string, { value, revision }: ItemChange, now: number): ItemResult {
-    const place: Place = ['item', encode(store), encode(key)]
+    const [hexStore, hexKey] = [encode(store), encode(key)]
+    const place: Key<'item'> = ['item', hexStore, hexKey]
     const row = this.#table.get(place)
     const found = itemOf(row, now)
     const isOutdated = revision !== undefined && revision !== (found?.revision ?? 0)
@@ -38,13 +37,13 @@ export class ItemTable {
     const next = (this.#table.get(['items']) ?? 0) + 1
     this.#table.put(['items'], next)
     this.#table.put(place, [version, next, expiresAt, bytes])
-    if (expiresAt !== Infinity) this.#table.put(['lapse', expiresAt, place[1], place[2]], bytes.length)
+    if (expiresAt !== Infinity) this.#table.put(['lapse', expiresAt, hexStore, hexKey], bytes.length)
     return { isDone: true }
   }
 
   keys(range: ItemRange, now: number): { keys: string[]; next: string | undefined } {
     const { entries, next } = this.#page(range)
-    return { keys: entries.filter(({ value }) => itemOf(value, now)).map(({ key }) => decode(key[2])), next }
+    return { keys: entries.filter(({ value }) => itemOf(value, now)).map(({ key }) => nameOf(key)), next }
   }
 
   /** Removes one page. Returns the first key of the next one. */
@@ -59,14 +58,16 @@ export class ItemTable {
 
   /** When the next item expires; Infinity if none does. */
   firstExpiry(): number {
-    return this.#table.all(['lapse'], 1)[0]?.key[1] ?? Infinity
+    const [, expiresAt = Infinity] = this.#table.firstKey(['lapse']) ?? []
+    return expiresAt
   }
 
   /** Removes one page of expired items, plus up to `further` items. */
   sweep(now: number, further: number): void {
     let bytesLeft = pageBytesMax * (1 + further / pageMax)
     for (const { key, value } of Array.from(this.#table.scan(['lapse'], ['lapse', now], pageMax + further))) {
-      this.#table.remove(['item', key[2], key[3]])
+      const [, , store, name] = key
+      this.#table.remove(['item', store, name])
       this.#table.remove(key)
       if ((bytesLeft -= value) <= 0) return
     }
@@ -78,27 +79,26 @@ export class ItemTable {
     let bytes = 0
     // `g` sorts after every hex digit, so the range covers all keys with the prefix.
     for (const entry of this.#table.scan(['item', name, encode(from)], ['item', name, `${encode(prefix)}g`])) {
-      if (entries.length === pageMax || bytes >= pageBytesMax) return { entries, next: decode(entry.key[2]) }
+      if (entries.length === pageMax || bytes >= pageBytesMax) return { entries, next: nameOf(entry.key) }
       entries.push(entry)
-      bytes += checked(entry.value)[3].length
+      bytes += storedItem(entry.value).bytes.length
     }
     return { entries, next: undefined }
   }
 
-  #removeLapse([, store, key]: Place, [, , expiresAt]: Row<'item'>): void {
+  #removeLapse([, store, key]: Key<'item'>, [, , expiresAt]: Row<'item'>): void {
     if (expiresAt !== Infinity) this.#table.remove(['lapse', expiresAt, store, key])
   }
 }
 
 /** Undefined if the row has expired. */
 function itemOf(row: Row<'item'> | undefined, now: number): Item | undefined {
-  if (row === undefined) return undefined
-  const [, revision, expiresAt, bytes] = checked(row)
-  return expiresAt > now ? { revision, expiresAt, bytes } : undefined
+  const item = row && storedItem(row)
+  return item !== undefined && item.expiresAt > now ? item : undefined
 }
 
-function checked(row: Row<'item'>): Row<'item'> {
-  if (row[0] === version) return row
+function storedItem([rowVersion, revision, expiresAt, bytes]: Row<'item'>): Item {
+  if (rowVersion === version) return { revision, expiresAt, bytes }
   throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine stored this value; upgrade this process')
 }
 
@@ -110,6 +110,7 @@ function encode(text: string): string {
   return Buffer.from(text).toString('hex')
 }
 
-function decode(part: string): string {
-  return Buffer.from(part, 'hex').toString()
+/** The user's key of an item. */
+function nameOf([, , key]: Key<'item'>): string {
+  return Buffer.from(key, 'hex').toString()
 }

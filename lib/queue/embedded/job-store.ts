@@ -29,15 +29,7 @@ import { CountTable, JobState } from './count-table.js'
 import { DedupeTable } from './dedupe-table.js'
 import { ExpiryTable } from './expiry-table.js'
 import { batchMax, type HeldJob, HeldTable } from './held-table.js'
-import {
-  type JobRow,
-  type Key,
-  type OutcomeRow,
-  type Table,
-  type TableEntry,
-  TypedTable,
-  type WaitingRow,
-} from './table.js'
+import { type JobRow, type Key, type Table, type TableEntry, TypedTable, type WaitingRow } from './table.js'
 import { type Wait, WaitTable } from './wait-table.js'
 
 /** The highest priority. */
@@ -49,6 +41,9 @@ const promotedMax = 1_000
 const passedMax = 2_000
 /** The wait of a successor never expires. This value distinguishes it from the wait of a job with `after`. */
 const successorExpiry = Number.MAX_VALUE
+
+/** A job that is not finished; see {@link JobRow}. */
+type StoredJob = ReturnType<typeof jobOf>
 
 export class EmbeddedJobStore {
   /** The services of the jobs that this transaction has made ready or delayed. */
@@ -78,12 +73,12 @@ export class EmbeddedJobStore {
   add(added: NewJob, now: number): Exclude<AddResult, 'known'> | 'again' {
     const { token, isKeyed, after } = added
     if (isKeyed) {
-      let known = this.#row(token)
-      if (known !== undefined && isOutcome(known)) {
+      let known = this.#jobOrOutcome(token)
+      if (known !== undefined && 'outcome' in known) {
         this.#expiries.sweep(now)
-        known = this.#row(token)
+        known = this.#jobOrOutcome(token)
       }
-      if (known !== undefined) return isOutcome(known) && this.#expiries.isBehind(now) ? 'again' : 'dropped'
+      if (known !== undefined) return 'outcome' in known && this.#expiries.isBehind(now) ? 'again' : 'dropped'
     }
     const unknown = after?.tokens.find((predecessor) => !this.has(predecessor))
     this.#store(added, this.#nextSeq(), now)
@@ -106,22 +101,23 @@ export class EmbeddedJobStore {
       const unused = isKept ? added.blob : latest.blob
       if (unused !== undefined) this.dropBlob(unused)
       if (isKept) return latest.token
+      const [state] = place
       this.#table.remove(place)
-      this.#counts.change(job[0], place[0] === 'ready' ? JobState.ready : JobState.later, -1)
+      this.#counts.change(job.service, JobState[state], -1)
       ;({ token, earlier } = latest)
     } else {
       earlier = [latest?.token, latest?.earlier].find((it) => it !== undefined && this.#fateOf(it) === 'open')
     }
     const after = earlier === undefined ? undefined : { tokens: [earlier], expiresAt: successorExpiry }
-    this.#store({ ...added, token, after }, place && job ? job[2] : this.#nextSeq(), now)
+    this.#store({ ...added, token, after }, place && job ? job.seq : this.#nextSeq(), now)
     this.#dedupes.put(added.id, { ...added, token, earlier })
     return token
   }
 
   #store({ token, service, bytes, delayMs, priority, after }: NewJob, seq: number, now: number): void {
     const rank = priorityMax - priority
-    const job: JobRow = delayMs > 0 ? [service, rank, seq, bytes, now + delayMs] : [service, rank, seq, bytes]
-    this.#table.put(['job', token], job)
+    const row: JobRow = delayMs > 0 ? [service, rank, seq, bytes, now + delayMs] : [service, rank, seq, bytes]
+    const job = this.#put(token, row)
     const wait = after && this.#waits.add(token, seq, after, now)
     if (wait === undefined || delayMs > 0) this.#wait([token, firstAttempt], job, delayMs, now)
     else this.#waitForOthers([token, firstAttempt], job, wait, now)
@@ -146,9 +142,9 @@ export class EmbeddedJobStore {
       const job = this.#job(token)
       if (job === undefined) continue
       if (taken.length % batchMax === 0) batch = this.#nextSeq()
-      const [service, , , bytes] = job
+      const { service, bytes } = job
       const held = { token, service, bytes, attempt, losses, process, batch }
-      this.#held.put(held, losses >= quarantineLosses)
+      this.#held.put(held, { isParked: losses >= quarantineLosses })
       this.#counts.change(service, JobState.ready, -1)
       this.#counts.change(service, JobState.held, 1)
       taken.push(held)
@@ -163,22 +159,26 @@ export class EmbeddedJobStore {
       this.#table.remove(key)
       const job = this.#job(token)
       if (job === undefined) continue
-      this.#counts.change(job[0], JobState.later, -1)
-      const wait = this.#waits.isUsed ? this.#waits.get(token, job[2]) : undefined
+      this.#counts.change(job.service, JobState.later, -1)
+      const wait = this.#waits.isUsed ? this.#waits.get(token, job.seq) : undefined
       if (wait === undefined) this.#wait(value, job, 0, now)
       else this.#waitForOthers(value, job, wait, now)
     }
   }
 
-  /** The place of a service's first ready job, from a rank on. */
-  first(service: string, fromRank = 0): { readonly rank: number; readonly seq: number } | undefined {
+  /** A service's first ready job, from a rank on. */
+  first(service: string, fromRank = 0): { token: string; rank: number; seq: number } | undefined {
     const [head] = [...this.#table.scan(['ready', service, fromRank], ['ready', service], 1)]
-    return head && { rank: head.key[2], seq: head.key[3] }
+    if (head === undefined) return undefined
+    const [, , rank, seq] = head.key
+    const [token] = head.value
+    return { token, rank, seq }
   }
 
   /** When the next delay ends; Infinity if no job is delayed. */
   nextDue(): number {
-    return this.#table.all(['later'], 1)[0]?.key[1] ?? Infinity
+    const [, due = Infinity] = this.#table.firstKey(['later']) ?? []
+    return due
   }
 
   /** Replaces a job by its outcome. False if the job is not held any more. */
@@ -193,7 +193,7 @@ export class EmbeddedJobStore {
     const job = this.#job(held.token)
     if (!this.#letGo(held) || job === undefined) return false
     // The due time is stored with the job, so that a cancellation finds it among the delayed jobs.
-    if (delayMs > 0) this.#table.put(['job', held.token], [job[0], job[1], job[2], job[3], now + delayMs])
+    if (delayMs > 0) this.#put(held.token, [job.service, job.rank, job.seq, job.bytes, now + delayMs])
     this.#wait(waitingRow(held.token, attempt, held.losses), job, delayMs, now)
     return true
   }
@@ -203,9 +203,9 @@ export class EmbeddedJobStore {
     const { token, service } = held
     const job = this.#job(token)
     if (!this.#letGo(held) || job === undefined) return false
-    this.#table.put(['dead', service, job[2]], [token, outcome])
+    this.#table.put(['dead', service, job.seq], [token, outcome])
     // The rank is reset now, because an earlier release may be the one that retries the job.
-    if (job[1] >= quarantineRank) this.#rerank(token, 0)
+    if (job.rank >= quarantineRank) this.#rerank(token, 0)
     this.#counts.change(service, JobState.dead, 1)
     if (this.#waits.isUsed) for (const waiter of this.#waits.waitersOf(token)) this.#wake(waiter)
     return true
@@ -213,13 +213,13 @@ export class EmbeddedJobStore {
 
   /** Stores that a held job has not begun. */
   park(held: HeldJob): void {
-    if (this.#held.has(held)) this.#held.put(held, true)
+    if (this.#held.has(held)) this.#held.put(held, { isParked: true })
   }
 
   /** Stores that a parked job begins. False if it is not held any more. */
   unpark(held: HeldJob): boolean {
     if (!this.#held.has(held)) return false
-    this.#held.put(held, false)
+    this.#held.put(held, { isParked: false })
     return true
   }
 
@@ -230,10 +230,10 @@ export class EmbeddedJobStore {
 
   /** The outcome of a finished job or a dead letter. */
   outcome(token: string): Uint8Array | undefined {
-    const row = this.#row(token)
-    if (row === undefined || isOutcome(row)) return row?.[0]
-    const [service, , seq] = row
-    return this.#table.get(['dead', service, seq])?.[1]
+    const known = this.#jobOrOutcome(token)
+    if (known === undefined || 'outcome' in known) return known?.outcome
+    const [, outcome] = this.#table.get(['dead', known.service, known.seq]) ?? []
+    return outcome
   }
 
   /** Whether the job or its outcome is stored. */
@@ -243,17 +243,17 @@ export class EmbeddedJobStore {
 
   /** See {@link Engine.find}. */
   find(token: string): FoundJob | undefined {
-    const row = this.#row(token)
-    if (row === undefined) return undefined
-    if (isOutcome(row)) return { token, state: 'finished', dueAt: undefined, outcome: row[0] }
-    const job = { token, service: row[0], bytes: row[3], dueAt: undefined }
+    const known = this.#jobOrOutcome(token)
+    if (known === undefined) return undefined
+    if ('outcome' in known) return { token, state: 'finished', dueAt: undefined, outcome: known.outcome }
+    const job = { token, service: known.service, bytes: known.bytes, dueAt: undefined }
     const outcome = this.outcome(token)
     if (outcome !== undefined) return { ...job, state: 'dead', outcome }
-    const place = this.#placeOf(token, row)
+    const place = this.#placeOf(token, known)
     if (place !== undefined) {
-      const attempts = (this.#table.get(place)?.[1] ?? firstAttempt) - 1
-      if (place[0] === 'ready') return { ...job, state: 'waiting', attempts }
-      return { ...job, state: 'delayed', attempts, dueAt: place[1] }
+      const [, attempt = firstAttempt] = this.#table.get(place) ?? []
+      const dueAt = dueIn(place)
+      return { ...job, state: dueAt === undefined ? 'waiting' : 'delayed', attempts: attempt - 1, dueAt }
     }
     const attempts = this.#held.attemptOf(token)
     // Releases up to 1.1.0 do not store the due time of a retry with the job.
@@ -277,13 +277,11 @@ export class EmbeddedJobStore {
   /** Delays a ready job if a predecessor is open again. It would count as waiting until a worker took it. */
   #waitAgain(token: string, now: number): void {
     const job = this.#job(token)
-    const wait = job && this.#waits.get(token, job[2])
+    const wait = job && this.#waits.get(token, job.seq)
     if (job === undefined || wait === undefined || wait.expiresAt === successorExpiry) return
-    const key: Key<'ready'> = ['ready', job[0], job[1], job[2]]
-    const row = this.#table.get(key)
+    const row = this.#table.take(['ready', job.service, job.rank, job.seq])
     if (row === undefined) return
-    this.#table.remove(key)
-    this.#counts.change(job[0], JobState.ready, -1)
+    this.#counts.change(job.service, JobState.ready, -1)
     this.#waitForOthers(row, job, wait, now)
   }
 
@@ -291,7 +289,7 @@ export class EmbeddedJobStore {
   discard(token: string, outcome: Uint8Array, expiresAt: number): Uint8Array | undefined {
     const job = this.#removeDeadLetter(token)
     if (job !== undefined) this.#settle(token, outcome, expiresAt)
-    return job?.[3]
+    return job?.bytes
   }
 
   /** See {@link EngineLists.page}. `isCut`: it has passed over many jobs of others, and goes on at `next`. */
@@ -308,20 +306,21 @@ export class EmbeddedJobStore {
     let next = from
     let passed = 0
     const after = from === undefined ? [] : [...from.split('-').map(Number), 0]
+    const [lastSeq] = after
     const entries = isNewestFirst
-      ? this.#table.scanBack(prefix, after[0] === undefined ? undefined : after[0] - 1)
+      ? this.#table.scanBack(prefix, lastSeq === undefined ? undefined : lastSeq - 1)
       : this.#table.scan([...prefix, ...after], prefix)
     for (const { key, value } of entries) {
       const [token, more] = value
       const job = this.#job(token)
-      if (job?.[0] !== service) {
+      if (job?.service !== service) {
         if (++passed === passedMax) return { jobs, next: key.slice(prefix.length).join('-'), isCut: true }
         continue
       }
       if (jobs.length === limit) return { jobs, next }
       next = key.slice(prefix.length).join('-')
       const known = typeof more === 'number' ? { attempts: more - 1 } : { outcome: more }
-      jobs.push({ token, bytes: job[3], dueAt: key[0] === 'later' ? key[1] : undefined, ...known })
+      jobs.push({ token, bytes: job.bytes, dueAt: dueIn(key), ...known })
     }
     return { jobs, next: undefined }
   }
@@ -330,7 +329,7 @@ export class EmbeddedJobStore {
   held(service: string): ListedJob[] {
     return this.#held.tokens().flatMap((token) => {
       const job = this.#job(token)
-      return job?.[0] === service ? { token, bytes: job[3], dueAt: undefined } : []
+      return job?.service === service ? { token, bytes: job.bytes, dueAt: undefined } : []
     })
   }
 
@@ -341,7 +340,7 @@ export class EmbeddedJobStore {
   dueOf(token: string): number | undefined {
     const job = this.#job(token)
     if (job === undefined) return undefined
-    const [service, rank, seq] = job
+    const { service, rank, seq } = job
     const due = this.#storedDue(token, job)
     if (due !== undefined) return due
     if (this.#table.has(['ready', service, rank, seq]) || this.#table.has(['dead', service, seq])) return undefined
@@ -356,16 +355,16 @@ export class EmbeddedJobStore {
    */
   cancel(token: string, due: number | undefined, outcome: Uint8Array, expiresAt: number): Uint8Array | undefined {
     const job = this.#job(token)
-    if (job === undefined || this.#table.has(['dead', job[0], job[2]])) return undefined
+    if (job === undefined || this.#table.has(['dead', job.service, job.seq])) return undefined
     const state = this.#withdraw(token, job, due)
-    if (state !== undefined) this.#counts.change(job[0], state, -1)
+    if (state !== undefined) this.#counts.change(job.service, state, -1)
     this.#settle(token, outcome, expiresAt)
-    return job[3]
+    return job.bytes
   }
 
   /** Removes a job from where it waits or is held, and returns that state. The quickest lookups come first. */
-  #withdraw(token: string, job: JobRow, due: number | undefined): JobState | undefined {
-    const [service, rank, seq] = job
+  #withdraw(token: string, job: StoredJob, due: number | undefined): JobState | undefined {
+    const { service, rank, seq } = job
     if (this.#table.take(['ready', service, rank, seq])) return JobState.ready
     if (due !== undefined && this.#table.take(['later', due, seq])) return JobState.later
     const holder = this.#held.removeToken(token)
@@ -382,36 +381,33 @@ export class EmbeddedJobStore {
   /** Holds the successor of a cancelled job back, until the process has settled that job or has left. */
   #linger(token: string, process: string): void {
     if (!this.#waits.isUsed || this.#table.get(['life', process]) !== 2) return
-    const successor = this.#waits
-      .waitersOf(token)
-      .find((waiter) => this.#waits.get(waiter, this.#job(waiter)?.[2] ?? 0)?.expiresAt === successorExpiry)
+    const successor = this.#waits.waitersOf(token).find((waiter) => this.#waitOf(waiter)?.expiresAt === successorExpiry)
     if (successor !== undefined) this.#table.put(['lingers', token], [process, successor])
   }
 
   /** Frees the successor of a cancelled job, if it has one. */
   endLingering(token: string): void {
-    const [, successor] = this.#table.get(['lingers', token]) ?? []
-    if (successor === undefined) return
-    this.#table.remove(['lingers', token])
-    this.#wake(successor)
+    const [, successor] = this.#table.take(['lingers', token]) ?? []
+    if (successor !== undefined) this.#wake(successor)
   }
 
   #isHeldBack(token: string, { failed }: Wait): boolean {
-    const row = failed === '' ? undefined : this.#table.get(['lingers', failed])
-    return row?.[1] === token && this.#table.has(['life', row[0]])
+    if (failed === '') return false
+    const [process = '', successor] = this.#table.get(['lingers', failed]) ?? []
+    return successor === token && this.#table.has(['life', process])
   }
 
   // ---- jobs that wait for others
 
   /** Whether all predecessors of a job are known to have succeeded, by the last commit. */
   isFree(token: string): boolean {
-    const wait = this.#waits.get(token, this.#job(token)?.[2] ?? 0)
+    const wait = this.#waitOf(token)
     return wait !== undefined && this.#waits.isFree(token, wait)
   }
 
   /** Whether a held job with an expiry has become ready before the next look at its predecessors was due. */
   isEarly(token: string, now: number): boolean {
-    const wait = this.#waits.get(token, this.#job(token)?.[2] ?? 0)
+    const wait = this.#waitOf(token)
     return wait !== undefined && wait.expiresAt < successorExpiry && now < wait.due
   }
 
@@ -420,21 +416,25 @@ export class EmbeddedJobStore {
     const { token } = held
     const job = this.#job(token)
     if (job === undefined || !this.#held.has(held)) return 'waits'
-    if (this.#waits.get(token, job[2]) === undefined) this.#waits.add(token, job[2], after, now)
+    if (this.#waits.get(token, job.seq) === undefined) this.#waits.add(token, job.seq, after, now)
     return this.#waits.check(token)
   }
 
   /** Returns a held job to the queue, to wait for its predecessors. False if it is not held any more. */
   defer(held: HeldJob, now: number): boolean {
     const job = this.#job(held.token)
-    const wait = job && this.#waits.get(held.token, job[2])
+    const wait = job && this.#waits.get(held.token, job.seq)
     if (job === undefined || wait === undefined || !this.#letGo(held)) return false
     this.#waitForOthers(waitingRow(held.token, held.attempt, held.losses), job, wait, now)
     return true
   }
 
+  #waitOf(token: string): Wait | undefined {
+    return this.#waits.get(token, this.#job(token)?.seq ?? 0)
+  }
+
   /** Delays a job while it has to wait for its predecessors, and makes it ready otherwise. */
-  #waitForOthers(row: WaitingRow, job: JobRow, wait: Wait, now: number): void {
+  #waitForOthers(row: WaitingRow, job: StoredJob, wait: Wait, now: number): void {
     const [token] = row
     const isOver = wait.expiresAt <= now || (this.#waits.check(token) !== 'waits' && !this.#isHeldBack(token, wait))
     const delayMs = isOver ? 0 : Math.min(recheckMs(now - wait.since), Math.ceil(wait.expiresAt - now))
@@ -445,11 +445,11 @@ export class EmbeddedJobStore {
   /** Makes a job ready if only its predecessors delay it. */
   #wake(token: string): void {
     const job = this.#job(token)
-    const wait = job && this.#waits.get(token, job[2])
+    const wait = job && this.#waits.get(token, job.seq)
     const row = wait && this.#table.get(['later', wait.due, wait.seq])
     if (job === undefined || wait === undefined || row === undefined || this.#isHeldBack(token, wait)) return
     this.#table.remove(['later', wait.due, wait.seq])
-    this.#counts.change(job[0], JobState.later, -1)
+    this.#counts.change(job.service, JobState.later, -1)
     this.#wait(row, job, 0, 0)
   }
 
@@ -460,10 +460,10 @@ export class EmbeddedJobStore {
   }
 
   #fateOf(token: string): Fate {
-    const row = this.#row(token)
-    if (row === undefined) return 'unknown'
-    if (isOutcome(row)) return isSuccess(row[0]) ? 'done' : 'failed'
-    return this.#table.has(['dead', row[0], row[2]]) ? 'dead' : 'open'
+    const known = this.#jobOrOutcome(token)
+    if (known === undefined) return 'unknown'
+    if ('outcome' in known) return isSuccess(known.outcome) ? 'done' : 'failed'
+    return this.#table.has(['dead', known.service, known.seq]) ? 'dead' : 'open'
   }
 
   // ---- counts
@@ -475,12 +475,10 @@ export class EmbeddedJobStore {
   /** See {@link Survey.heads}. */
   heads(service: string): (number | Uint8Array)[] {
     const heads: (number | Uint8Array)[] = []
-    for (let rank = 0; ; rank++) {
-      const [head] = [...this.#table.scan(['ready', service, rank], ['ready', service], 1)]
-      const job = head && this.#job(head.value[0])
-      if (head === undefined || job === undefined) break
-      heads.push(this.#waits.get(head.value[0], job[2])?.due || (job[4] ?? job[3]))
-      rank = head.key[2]
+    for (let head = this.first(service); head !== undefined; head = this.first(service, head.rank + 1)) {
+      const job = this.#job(head.token)
+      if (job === undefined) break
+      heads.push(this.#waits.get(head.token, job.seq)?.due || (job.due ?? job.bytes))
     }
     return heads
   }
@@ -489,10 +487,12 @@ export class EmbeddedJobStore {
   overdue(now: number): Map<string, { count: number; readonly dueAt: number }> {
     const overdue = new Map<string, { count: number; readonly dueAt: number }>()
     for (const { key, value } of this.#table.scan(['later'], ['later', now], promotedMax)) {
-      const service = this.#job(value[0])?.[0]
-      if (service === undefined || this.#waits.get(value[0], key[2]) !== undefined) continue
+      const [, dueAt, seq] = key
+      const [token] = value
+      const service = this.#job(token)?.service
+      if (service === undefined || this.#waits.get(token, seq) !== undefined) continue
       const known = overdue.get(service)
-      if (known === undefined) overdue.set(service, { count: 1, dueAt: key[1] })
+      if (known === undefined) overdue.set(service, { count: 1, dueAt })
       else known.count++
     }
     return overdue
@@ -533,7 +533,7 @@ export class EmbeddedJobStore {
   }
 
   processes(): string[] {
-    return this.#table.all(['life']).map(({ key }) => key[1])
+    return this.#table.all(['life']).map(({ key: [, process] }) => process)
   }
 
   /** Removes a process, and returns the jobs it held to the queue. */
@@ -548,11 +548,12 @@ export class EmbeddedJobStore {
       if (job === undefined) continue
       const losses = hasDied && hasBegun ? before + 1 : before
       if (losses > before && losses >= quarantineLosses) job = this.#rerank(token, batch === lastBatch ? 1 : 2)
-      this.#counts.change(job[0], JobState.held, -1)
+      this.#counts.change(job.service, JobState.held, -1)
       this.#wait(waitingRow(token, Math.max(firstAttempt, nextAttempt(attempt, hasDied)), losses), job, 0, now)
     }
     for (const { key, value } of this.#table.all(['lingers'])) {
-      if (!this.#table.has(['life', value[0]])) this.endLingering(key[1])
+      const [[, token], [holder]] = [key, value]
+      if (!this.#table.has(['life', holder])) this.endLingering(token)
     }
   }
 
@@ -579,45 +580,54 @@ export class EmbeddedJobStore {
 
   // ---- entries
 
-  /** A job that is not finished. */
-  #job(token: string): JobRow | undefined {
-    const row = this.#row(token)
-    return row === undefined || isOutcome(row) ? undefined : row
+  #job(token: string): StoredJob | undefined {
+    const row = this.#table.get(['job', token])
+    return row === undefined || row.length === 1 ? undefined : jobOf(row)
   }
 
-  #row(token: string): JobRow | OutcomeRow | undefined {
-    return this.#table.get(['job', token])
+  #jobOrOutcome(token: string): StoredJob | { readonly outcome: Uint8Array } | undefined {
+    const row = this.#table.get(['job', token])
+    if (row?.length !== 1) return row && jobOf(row)
+    const [outcome] = row
+    return { outcome }
+  }
+
+  #put(token: string, row: JobRow): StoredJob {
+    this.#table.put(['job', token], row)
+    return jobOf(row)
   }
 
   /** The key of a job that is ready or delayed. */
-  #placeOf(token: string, job: JobRow): Key<'ready' | 'later'> | undefined {
-    const [service, rank, seq] = job
+  #placeOf(token: string, job: StoredJob): Key<'ready' | 'later'> | undefined {
+    const { service, rank, seq } = job
     if (this.#table.has(['ready', service, rank, seq])) return ['ready', service, rank, seq]
     const due = this.#storedDue(token, job)
     return due === undefined ? undefined : ['later', due, seq]
   }
 
-  #storedDue(token: string, [, , seq, , lastDue]: JobRow): number | undefined {
+  #storedDue(token: string, { seq, due: lastDue }: StoredJob): number | undefined {
     const dues = [lastDue, this.#waits.get(token, seq)?.due]
     return dues.find((due) => due !== undefined && this.#table.has(['later', due, seq]))
   }
 
   #searchDue(seq: number): number | undefined {
-    for (const { key } of this.#table.scan(['later'], ['later'])) if (key[2] === seq) return key[1]
+    for (const { key } of this.#table.scan(['later'], ['later'])) {
+      const [, due, delayedSeq] = key
+      if (delayedSeq === seq) return due
+    }
     return undefined
   }
 
-  /** Moves a stored job that is not ready to a block of ranks; see {@link quarantineRank}. Returns its new row. */
-  #rerank(token: string, block: 0 | 1 | 2): JobRow {
-    const [service, rank, ...rest] = this.#job(token) as JobRow
-    const job: JobRow = [service, (rank % quarantineRank) + block * quarantineRank, ...rest]
-    this.#table.put(['job', token], job)
-    return job
+  /** Moves a stored job that is not ready to a block of ranks; see {@link quarantineRank}. */
+  #rerank(token: string, block: 0 | 1 | 2): StoredJob {
+    const [service, rank, ...rest] = this.#table.get(['job', token]) as JobRow
+    return this.#put(token, [service, (rank % quarantineRank) + block * quarantineRank, ...rest])
   }
 
-  #wait(row: WaitingRow, job: JobRow, delayMs: number, now: number): void {
+  #wait(row: WaitingRow, job: StoredJob, delayMs: number, now: number): void {
     const [token, , losses = 0] = row
-    const [service, rank, seq] = job[1] >= quarantineRank && losses < quarantineLosses ? this.#rerank(token, 0) : job
+    const { service, rank, seq } =
+      job.rank >= quarantineRank && losses < quarantineLosses ? this.#rerank(token, 0) : job
     if (delayMs > 0) this.#table.put(['later', now + delayMs, seq], row)
     else this.#table.put(['ready', service, rank, seq], row)
     this.#counts.change(service, delayMs > 0 ? JobState.later : JobState.ready, 1)
@@ -633,10 +643,10 @@ export class EmbeddedJobStore {
     return true
   }
 
-  #removeDeadLetter(token: string): JobRow | undefined {
+  #removeDeadLetter(token: string): StoredJob | undefined {
     const job = this.#job(token)
-    if (job === undefined || !this.#table.take(['dead', job[0], job[2]])) return undefined
-    this.#counts.change(job[0], JobState.dead, -1)
+    if (job === undefined || !this.#table.take(['dead', job.service, job.seq])) return undefined
+    this.#counts.change(job.service, JobState.dead, -1)
     return job
   }
 
@@ -648,8 +658,8 @@ export class EmbeddedJobStore {
 
   #removeOutcome(token: string): void {
     // The waiters get the outcome before it is removed, because a worker of an earlier release does not pass it on.
-    const known = this.#waits.isUsed ? this.#row(token) : undefined
-    if (known !== undefined && isOutcome(known)) this.#conclude(token, known[0])
+    const known = this.#waits.isUsed ? this.#jobOrOutcome(token) : undefined
+    if (known !== undefined && 'outcome' in known) this.#conclude(token, known.outcome)
     this.#table.remove(['job', token])
   }
 
@@ -663,6 +673,11 @@ function waitingRow(token: string, attempt: number, losses: number): WaitingRow 
   return losses === 0 ? [token, attempt] : [token, attempt, losses]
 }
 
-function isOutcome(row: JobRow | OutcomeRow): row is OutcomeRow {
-  return row.length === 1
+function jobOf([service, rank, seq, bytes, due]: JobRow) {
+  return { service, rank, seq, bytes, due }
+}
+
+/** When the job at this key is due; undefined if it is not delayed. */
+function dueIn([kind, due]: Key<'ready' | 'later' | 'dead'>): number | undefined {
+  return kind === 'later' ? due : undefined
 }

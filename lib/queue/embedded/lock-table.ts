@@ -5,7 +5,7 @@
  * remove that entry as well when a process has died, so they need not know of locks.
  */
 import { TelepathineError } from '../../common/errors.js'
-import { type Row, type Table, TypedTable } from './table.js'
+import { type Table, TypedTable } from './table.js'
 
 const version = 1
 
@@ -26,7 +26,7 @@ export class LockTable {
   /** Adds a request. Returns its turn. Callers MUST then call {@link LockTable.pass}. */
   request(name: string, { process, id }: LockUser): number {
     // a later release may have changed what the entries mean
-    this.#row(name)
+    this.#holder(name)
     const turn = (this.#table.get(['turns']) ?? 0) + 1
     this.#table.put(['turns'], turn)
     this.#table.put(['turn', name, turn], [process, id])
@@ -35,8 +35,8 @@ export class LockTable {
 
   /** The token of a lock if this user holds it. */
   token(name: string, { process, id }: LockUser): number | undefined {
-    const row = this.#row(name)
-    return row?.[2] === process && row[3] === id ? row[1] : undefined
+    const holder = this.#holder(name)
+    return holder?.process === process && holder.id === id ? holder.token : undefined
   }
 
   /** Ends a request, whether it waits or holds the lock. Returns the next holder, if there is a new one. */
@@ -50,10 +50,10 @@ export class LockTable {
 
   /** Gives a lock to the next user if its holder is gone. Returns that user. */
   pass(name: string, now: number): LockUser | undefined {
-    const row = this.#row(name)
-    if (row !== undefined) {
-      if (this.#isAlive(row[2])) return undefined
-      this.#free(name, row[1])
+    const holder = this.#holder(name)
+    if (holder !== undefined) {
+      if (this.#isAlive(holder.process)) return undefined
+      this.#free(name, holder.token)
     }
     for (;;) {
       const [next] = this.#table.all(['turn', name], 1)
@@ -69,8 +69,8 @@ export class LockTable {
 
   /** The locks whose processes are gone. */
   orphans(): string[] {
-    const held = this.#table.all(['lock']).filter(({ value }) => !this.#isAlive(value[2]))
-    return held.map(({ key }) => key[1])
+    const held = this.#table.all(['lock']).filter(({ value: [, , process] }) => !this.#isAlive(process))
+    return held.map(({ key: [, name] }) => name)
   }
 
   /** Remembers the token, so that the next one is higher even if the clock was set back. */
@@ -79,9 +79,11 @@ export class LockTable {
     this.#table.remove(['lock', name])
   }
 
-  #row(name: string): Row<'lock'> | undefined {
+  #holder(name: string): (LockUser & { readonly token: number }) | undefined {
     const row = this.#table.get(['lock', name])
-    if (row === undefined || row[0] === version) return row
+    if (row === undefined) return undefined
+    const [rowVersion, token, process, id] = row
+    if (rowVersion === version) return { token, process, id }
     throw new TelepathineError('ERR_QUEUE', `a later release of telepathine holds the lock ${JSON.stringify(name)}`)
   }
 

@@ -1,6 +1,6 @@
 /** Records that processes change by compare-and-set, in the same table as the jobs of the embedded queue. */
 import type { EngineRecord, RecordChanges } from '../engine.js'
-import { type Table, TypedTable } from './table.js'
+import { type Row, type Table, TypedTable } from './table.js'
 
 const version = 1
 /** Changes that are remembered. A reader that is further behind reads all records. */
@@ -15,15 +15,13 @@ export class RecordTable {
 
   /** All records, except those of a later release. */
   all(): EngineRecord[] {
-    return this.#table.all(['record']).flatMap(({ key: [, name], value: [rowVersion, revision, bytes] }) => {
-      return rowVersion === version ? [{ name, revision, bytes }] : []
-    })
+    return this.#table.all(['record']).flatMap(({ key: [, name], value }) => recordOf(name, value) ?? [])
   }
 
   /** Undefined if there is none, or a later release stored it. */
   get(name: string): EngineRecord | undefined {
     const row = this.#table.get(['record', name])
-    return row?.[0] === version ? { name, revision: row[1], bytes: row[2] } : undefined
+    return row && recordOf(name, row)
   }
 
   /** See {@link EngineRecords.changes}. A mark is the last revision. */
@@ -36,17 +34,17 @@ export class RecordTable {
     if (seen > last) return undefined
     const names = new Set<string>()
     for (let revision = seen + 1; revision <= last; revision++) {
-      const row = this.#table.get(['change', revision % changesMax])
-      if (row?.[0] !== revision) return undefined
-      names.add(row[1])
+      const [stored, name = ''] = this.#table.get(['change', revision % changesMax]) ?? []
+      if (stored !== revision) return undefined
+      names.add(name)
     }
     return [...names]
   }
 
   /** Returns the new revision; undefined if the record has another one than expected. */
   replace({ name, revision, bytes }: EngineRecord): number | undefined {
-    const known = this.#table.get(['record', name])
-    if ((known?.[1] ?? 0) !== revision) return undefined
+    const [, stored = 0] = this.#table.get(['record', name]) ?? []
+    if (stored !== revision) return undefined
     const next = (this.#table.get(['records']) ?? 0) + 1
     this.#table.put(['records'], next)
     this.#table.put(['change', next % changesMax], [next, name])
@@ -54,4 +52,8 @@ export class RecordTable {
     else this.#table.put(['record', name], [version, next, bytes])
     return next
   }
+}
+
+function recordOf(name: string, [rowVersion, revision, bytes]: Row<'record'>): EngineRecord | undefined {
+  return rowVersion === version ? { name, revision, bytes } : undefined
 }

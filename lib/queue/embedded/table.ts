@@ -27,7 +27,7 @@ export interface Table {
  * ends; releases up to 1.1.0 store only the first.
  */
 export type JobRow = readonly [service: string, rank: number, seq: number, bytes: Uint8Array, due?: number]
-export type OutcomeRow = readonly [outcome: Uint8Array]
+type OutcomeRow = readonly [outcome: Uint8Array]
 /** Releases up to 1.4.0 drop `losses` whenever they move a job, so the count is never too high. */
 export type WaitingRow = readonly [token: string, attempt: number, losses?: number]
 export type CountRow = [ready: number, later: number, held: number, dead: number]
@@ -162,11 +162,15 @@ export class TypedTable {
     this.#table.remove(key)
   }
 
-  /** Removes an entry. Returns whether it existed. */
-  take(key: Key): boolean {
-    if (!this.has(key)) return false
-    this.#table.remove(key)
-    return true
+  /** Removes an entry. Returns its row; undefined if there was none. */
+  take<K extends Key>(key: K): Row<K[0]> | undefined {
+    const row = this.get(key)
+    if (row !== undefined) this.#table.remove(key)
+    return row
+  }
+
+  firstKey<K extends Kind>(prefix: Prefix<K>): Key<K> | undefined {
+    return this.all(prefix, 1)[0]?.key
   }
 
   /** The entries below a prefix. They are read at once, so the caller may change them. */

@@ -108,7 +108,7 @@ export class WaitTable {
   }
 
   waitersOf(predecessor: string): string[] {
-    return this.#table.all(['frees', predecessor]).map(({ key }) => key[2])
+    return this.#table.all(['frees', predecessor]).map(({ key: [, , token] }) => token)
   }
 
   #pass(token: string, predecessor: string, isDone: boolean): void {
@@ -124,13 +124,13 @@ export class WaitTable {
 
   #get(token: string): Wait | undefined {
     const row = this.#table.get(['wait', token])
-    if (row?.[0] !== version) return undefined
-    const [, seq, expiresAt, since, due, failed] = row
-    return { seq, expiresAt, since, due, failed }
+    if (row === undefined) return undefined
+    const [rowVersion, seq, expiresAt, since, due, failed] = row
+    return rowVersion === version ? { seq, expiresAt, since, due, failed } : undefined
   }
 
   /** The predecessors of a job that have no final outcome. */
   #needs(token: string, limit?: number): string[] {
-    return this.#table.all(['needs', token], limit).map(({ key }) => key[2])
+    return this.#table.all(['needs', token], limit).map(({ key: [, , predecessor] }) => predecessor)
   }
 }
