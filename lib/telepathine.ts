@@ -344,10 +344,10 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
       const checked = checkSayOptions(options)
       return this.#say(event, data, checked.durationMS, checked.buffer, checked.newcomers)
     }
-    return this.#say(event, data, tolerateDuration('durationMS', coerceDuration('durationMS', options)), buffer, true)
+    return this.#say(event, data, tolerateDuration('durationMS', coerceDuration('durationMS', options)), buffer)
   }
 
-  #say(event: string, data: unknown, durationMS: number, buffer: boolean, newcomers: boolean): boolean {
+  #say(event: string, data: unknown, durationMS: number, buffer: boolean, newcomers = true): boolean {
     const { settings, clock, gossip, earlyEvents, counters, delivery, host, peerPort } = this.#parts
     const bytes = encodeValue(data, settings.maxValueBytes)
     const now = clock.now()

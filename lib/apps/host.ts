@@ -323,7 +323,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     const order = { run: true, peers, hash, version: hash === undefined ? undefined : version }
     const isPending = before?.replacesWorker === true && !this.#isProven(app, before)
     const replacesWorker = before?.run === true && (isPending || this.#work.workers(serviceOf(app)).length > 0)
-    return this.#order(app, { ...order, ...(replacesWorker && { replacesWorker }) }, given === undefined)
+    return this.#order(app, { ...order, ...(replacesWorker && { replacesWorker }) }, { inherits: given === undefined })
   }
 
   /**
@@ -332,8 +332,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
    * @throws TelepathineError `ERR_KEY`
    */
   halt(app: string): string {
-    const before = this.#wantOf(checkAppName(app))
-    return this.#order(app, { run: false, peers: undefined, hash: before?.hash, version: before?.version }, true)
+    const { hash, version } = this.#wantOf(checkAppName(app)) ?? {}
+    return this.#order(app, { run: false, peers: undefined, hash, version }, { inherits: true })
   }
 
   /**
@@ -387,8 +387,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     if (receiver.bytes > 0 || !(await this.#store.has(manifest.sha256))) await receiver.finish()
   }
 
-  /** @param inherits whether the order has the version of the one before */
-  #order(app: string, order: Omit<Want, 'order' | 'at'>, inherits: boolean): string {
+  /** With `inherits`, the order has the version of the one before */
+  #order(app: string, order: Omit<Want, 'order' | 'at'>, { inherits }: { inherits: boolean }): string {
     const before = this.#wantOf(app)
     const want = { ...order, ...newOrder(before, this.#port.clock.wall()) }
     if (!this.#orders.take(app, want)) throw new TelepathineError('ERR_OVERLOAD', 'the cluster has too many apps')
@@ -519,8 +519,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     if (!slot && !isChosen && !isHeld) return
     if (!slot) this.#slots.set(app, (slot = new Slot(app, want, this.#owner)))
     const inUse = (): number => [...this.#slots.values()].filter(({ isInUse }) => isInUse).length
-    if (!isChosen || slot.isInUse || inUse() < this.#maxApps) slot.follow(want, isChosen)
-    else slot.follow(want, false, `this peer already runs ${this.#maxApps} apps, the limit of maxApps`)
+    if (!isChosen || slot.isInUse || inUse() < this.#maxApps) slot.follow(want, { isChosen })
+    else slot.follow(want, { obstacle: `this peer already runs ${this.#maxApps} apps, the limit of maxApps` })
   }
 
   #publishStanding(app: string, standing: Standing): void {

@@ -32,15 +32,15 @@ export class Tasks {
   readonly #tasks = new Map<number, Task>()
   readonly #clock: Clock
   readonly #idleMs: number
-  readonly #cancelled: (id: number, isIdle: boolean) => void
+  readonly #cancelled: (id: number, why: 'idle' | 'aborted') => void
   #nextId = 1
   #emptied: (() => void) | undefined
 
   /**
    * @param idleMs milliseconds without a further answer that end a stream; 0: never
-   * @param cancelled called for a task that the app can give up; `isIdle` if a pause has ended its stream
+   * @param cancelled called for a task that the app can give up; `idle` if a pause has ended its stream
    */
-  constructor(clock: Clock, idleMs: number, cancelled: (id: number, isIdle: boolean) => void) {
+  constructor(clock: Clock, idleMs: number, cancelled: (id: number, why: 'idle' | 'aborted') => void) {
     this.#clock = clock
     this.#idleMs = idleMs
     this.#cancelled = cancelled
@@ -142,7 +142,7 @@ export class Tasks {
   /** If this process was held up, the timer fires before the waiting answers are read. */
   #endIfIdle(task: Task): void {
     task.cancelIdle = this.#clock.soon(() => {
-      this.#cancelled(task.id, true)
+      this.#cancelled(task.id, 'idle')
       this.end(task.id, undefined)
     })
   }
@@ -151,7 +151,7 @@ export class Tasks {
     task.isCancelled = true
     task.failed(error)
     // the callback reads the tasks, so this one must be gone by then
-    if (this.#take(task.id)) this.#cancelled(task.id, false)
+    if (this.#take(task.id)) this.#cancelled(task.id, 'aborted')
   }
 
   #take(id: number): Task | undefined {

@@ -36,11 +36,11 @@ export function decide(
   remote: FileVersion | undefined,
 ): Action {
   const news = remote && isNewer(remote, base) ? remote : undefined
-  if (!disk) return news || (remote && base?.hash) ? take(false) : rest
+  if (!disk) return news || (remote && base?.hash) ? take : rest
   const isEdited = disk.hash !== base?.hash
   const after = (version: FileVersion | undefined): number => Math.max(disk.time, (version?.time ?? -Infinity) + 1)
   if (!news) return isEdited || disk.hasNewMode ? { kind: 'share', time: after(base) } : rest
-  if (news.hash === disk.hash && !disk.hasNewMode) return take(false)
+  if (news.hash === disk.hash && !disk.hasNewMode) return take
   // the other side has the contents from which this side began, so only this side has changed
   const isOneSided = news.hash === base?.hash || (!isEdited && isPassedBy(news, base))
   if (isOneSided) return { kind: 'share', time: after(news), remote: 'included' }
@@ -50,7 +50,7 @@ export function decide(
     return { kind: 'share', time, ...(isLost && { remote: 'lost' }) }
   }
   const isKept = disk.hash === '' || disk.hash === news.hash || disk.hash === news.replaced
-  return take(!isKept && (isEdited || !descends(news, base)))
+  return { kind: 'take', isConflict: !isKept && (isEdited || !descends(news, base)) }
 }
 
 /** Stands for contents that a folder has never held. It sorts before every real hash. */
@@ -59,10 +59,9 @@ export const foreignHash = '!'
 /**
  * Replaces a base from another folder, which proves no local change. The result has no ancestors, so the file is in
  * conflict with the synced version, and the loser is kept.
- *
- * @param yields whether the file wins even with an earlier time
+ * With `yields`, the file wins even with an earlier time
  */
-export function foreignBase({ time }: FileVersion, yields = false): FileVersion {
+export function foreignBase({ time }: FileVersion, { yields }: { yields?: boolean | undefined } = {}): FileVersion {
   return { time: yields ? time : -1, hash: foreignHash }
 }
 
@@ -110,7 +109,4 @@ function isPassedBy(news: FileVersion, base: FileVersion | undefined): boolean {
 }
 
 const rest: Action = { kind: 'rest' }
-
-function take(isConflict: boolean): Action {
-  return { kind: 'take', isConflict }
-}
+const take: Action = { kind: 'take', isConflict: false }

@@ -69,20 +69,16 @@ export class FileInput extends FileShare {
   protected async open(): Promise<void> {
     if (this.#folderAt('')) this.claim({ path: this.#path, kind: 'input' })
     const found = new Set([...this.#listing.entries.keys()].filter((name) => !name.endsWith('/')))
-    const watch = await Watch.open(
-      this.#path,
-      this.#config.settleMS,
-      {
-        settled: (name) => {
-          if (!this.#watch) found.add(name)
-          // each file's record contains the modes of its folders
-          else for (const each of [name, ...this.#watch.filesBelow(name)]) this.queue.add(each)
-        },
-        failed: (error) => this.report(error),
-        replaced: () => this.#reviewBelow(''),
+    const watch = await Watch.open(this.#path, this.#config.settleMS, {
+      followsLinks: true,
+      settled: (name) => {
+        if (!this.#watch) found.add(name)
+        // each file's record contains the modes of its folders
+        else for (const each of [name, ...this.#watch.filesBelow(name)]) this.queue.add(each)
       },
-      true,
-    )
+      failed: (error) => this.report(error),
+      replaced: () => this.#reviewBelow(''),
+    })
     this.#watch = watch
     for (const name of [listAll, ...found]) this.queue.add(name)
     this.listen('delete', (_: string, key: string) => {

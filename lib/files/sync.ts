@@ -420,11 +420,11 @@ async function baseFor(
   }
   // a deletion may have removed the file's own folder, and then names one above it
   const now = base.home?.depth === home.depth ? home : homeOf(folder.root, name, base.home?.depth)
-  if (isForeign(now, base.home)) return foreignBase(base, base.yields)
+  if (isForeign(now, base.home)) return foreignBase(base, { yields: base.yields })
   // A new folder wins, but it may be a restored backup that has never held a later edit. That counts as a conflict,
   // because peers of 1.3.0 have no trash and keep the edit only then.
   const mayLackEdit = base.home !== undefined && !base.yields && !isSameFolder(now, base.home)
-  return mayLackEdit ? foreignBase(base, true) : base
+  return mayLackEdit ? foreignBase(base, { yields: true }) : base
 }
 
 /** A write or a removal can create or remove folders. A volume that was mounted since has not received the change. */

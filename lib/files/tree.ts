@@ -25,7 +25,7 @@ interface WatchedFolder {
 /** Receives the reports of a {@link Tree}. */
 export interface TreeHandlers {
   /** The system reported a change of a name, or a scan found a file. The empty name is the root. */
-  noticed(name: string, isCertain: boolean): void
+  noticed(name: string, change: 'certain' | 'possible'): void
   /** The system reported that a name was created, moved or removed. */
   renamed(name: string): void
   /** A folder cannot be read or watched, or has a name that is not UTF-8. */
@@ -123,7 +123,7 @@ export class Tree {
   /** Watches a folder and its subfolders anew, and reports their files. */
   async scan(folder: string): Promise<void> {
     this.#watch(folder)
-    if (this.single !== undefined) return this.#handlers.noticed(this.single, false)
+    if (this.single !== undefined) return this.#handlers.noticed(this.single, 'possible')
     const entries = await entriesOf(join(this.base, folder)).catch((error: Error) => this.#fail(folder, error))
     if (!entries) return
     for (const entry of entries) {
@@ -133,7 +133,7 @@ export class Tree {
         const error = new TelepathineError('ERR_KEY', `${JSON.stringify(name)} is not shared: the name is not UTF-8`)
         this.#fail(`${folder}/${entry.name.toString('latin1')}`, error)
       } else if (entry.isDirectory()) await this.scan(name)
-      else this.#handlers.noticed(name, false)
+      else this.#handlers.noticed(name, 'possible')
     }
   }
 
@@ -144,7 +144,7 @@ export class Tree {
       if (next.done) return void (this.#unexamined = this.#folders.entries())
       const [name, { home }] = next.value
       const now = name === '' ? undefined : await stat(join(this.base, name)).catch(() => undefined)
-      if (now && (now.dev !== home?.device || now.ino !== home.inode)) this.#handlers.noticed(name, true)
+      if (now && (now.dev !== home?.device || now.ino !== home.inode)) this.#handlers.noticed(name, 'certain')
     }
   }
 
@@ -178,7 +178,7 @@ export class Tree {
     } catch (error) {
       this.#fail(folder, error as Error)
     }
-    watcher?.on('error', () => this.#handlers.noticed(folder, true))
+    watcher?.on('error', () => this.#handlers.noticed(folder, 'certain'))
     old?.close()
     this.#folders.set(folder, { watcher, home, names })
     if (folder !== '') this.#folders.get(parentOf(folder))?.names.add(folder)
@@ -189,12 +189,12 @@ export class Tree {
     // an event about the watched folder itself carries that folder's name
     const mayBeAboutFolder = entry === basename(folder || this.base)
     const isAboutRoot = folder === '' && mayBeAboutFolder
-    if (entry === null || isAboutRoot || entry.includes('\uFFFD')) this.#handlers.noticed(folder, true)
+    if (entry === null || isAboutRoot || entry.includes('\uFFFD')) this.#handlers.noticed(folder, 'certain')
     if (entry === null) return
     const name = childOf(folder, entry)
     if (this.isIgnored(name)) return
     if (type === 'rename' && !mayBeAboutFolder) this.#handlers.renamed(name)
-    this.#handlers.noticed(name, true)
+    this.#handlers.noticed(name, 'certain')
   }
 
   /** Whether a name is never shared. */

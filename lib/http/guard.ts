@@ -69,17 +69,17 @@ export class Guard {
 
   /** Whether the request may read the state of the cluster. */
   mayRead(request: IncomingMessage): boolean {
-    return this.#may(request, false)
+    return this.#may(request, { writes: false })
   }
 
   /** Whether the request may change something, and read what jobs contain. */
   mayWrite(request: IncomingMessage): boolean {
-    return this.#may(request, true)
+    return this.#may(request, { writes: true })
   }
 
-  #may(request: IncomingMessage, writes: boolean): boolean {
+  #may(request: IncomingMessage, route: Pick<Route, 'writes'>): boolean {
     try {
-      this.checkAccess(request, { writes })
+      this.checkAccess(request, route)
       return true
     } catch {
       return false

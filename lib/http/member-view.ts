@@ -48,13 +48,13 @@ export class MemberView {
     for (const notice of batch) {
       switch (notice.kind) {
         case 'peer:new':
-          this.#changed(notice.peer, true).metadata = decoded(notice.metadata)
+          this.#changed(notice.peer, 'up').metadata = decoded(notice.metadata)
           break
         case 'peer:start':
-          if (this.#sightings.get(notice.peer)?.isUp !== true) this.#changed(notice.peer, true)
+          if (this.#sightings.get(notice.peer)?.isUp !== true) this.#changed(notice.peer, 'up')
           break
         case 'peer:stop':
-          this.#changed(notice.peer, false)
+          this.#changed(notice.peer, 'down')
           break
         case 'peer:forgotten':
           this.#sightings.delete(notice.peer)
@@ -84,9 +84,9 @@ export class MemberView {
     const { name, state } = this.#port
     const others = this.#port.state.allPeers().flatMap((peer) => {
       const { since = this.#startedAt, metadata } = this.#sightings.get(peer) ?? {}
-      return this.#member(peer, false, since, metadata)
+      return this.#member(peer, since, metadata)
     })
-    const all = [...this.#member(name, true, this.#startedAt, state.metadata), ...others]
+    const all = [...this.#member(name, this.#startedAt, state.metadata, { self: true }), ...others]
     return all.sort((a, b) => (a.address === b.address ? a.port - b.port : a.address < b.address ? -1 : 1))
   }
 
@@ -101,14 +101,14 @@ export class MemberView {
   }
 
   /** Notes that a peer came up or went down. */
-  #changed(peer: string, isUp: boolean): Sighting {
-    const now = this.#port.clock.wall()
+  #changed(peer: string, change: 'up' | 'down'): Sighting {
+    const [now, isUp] = [this.#port.clock.wall(), change === 'up']
     const sighting = this.#sightings.get(peer) ?? { firstSeen: now, since: now, isUp, metadata: undefined }
     this.#sightings.set(peer, sighting)
     return Object.assign(sighting, { since: now, isUp })
   }
 
-  #member(name: string, self: boolean, since: number, metadata: unknown): Member[] {
+  #member(name: string, since: number, metadata: unknown, { self = false } = {}): Member[] {
     const standing = this.#port.state.standing(name)
     if (!standing) return []
     const { host: address, port } = parseAddress(name)

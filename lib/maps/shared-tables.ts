@@ -47,7 +47,7 @@ export type SharedWatcher = (kind: 'map' | 'presence' | 'counter', name: string,
 /** Passes the changes of tables to their handles. It must not call the protocol. */
 export interface TableObserver {
   /** The name of a table has that table now, or no longer has one. */
-  attach(table: Table, isKnown: boolean): void
+  attach(table: Table, change: 'added' | 'removed'): void
   changed(table: Table, row: number): void
 }
 
@@ -109,7 +109,7 @@ export class SharedTables {
     table.deletionMs = this.#deletionMs.get(table.prefix) ?? table.deletionMs
     table.floor = this.#floors.get(table.prefix) ?? 0
     this.#floors.delete(table.prefix)
-    this.#observer.attach(table, true)
+    this.#observer.attach(table, 'added')
     this.#nameBytes += nameBytesOf(table)
     if (this.#hasWarnedOfNames) return
     const bytesMax = Math.floor(nameShareMax * this.peer.gossip.tables.stats.limitBytes)
@@ -121,7 +121,7 @@ export class SharedTables {
 
   #forgotten(table: Table): void {
     if (table.floor > this.peer.stamps.nextShared()) this.#floors.set(table.prefix, table.floor)
-    this.#observer.attach(table, false)
+    this.#observer.attach(table, 'removed')
     this.#nameBytes -= nameBytesOf(table)
   }
 

@@ -39,9 +39,9 @@ export class Shared implements PeerObserver {
   /** @param deleted called when another peer has deleted a key that it believed */
   constructor(peer: SharingPeer, deleted: (key: string) => void) {
     this.tables = new SharedTables(peer, {
-      attach: (table, isKnown) => {
+      attach: (table, change) => {
         const handles = table.prefix[1] === 'M' ? this.#maps : table.prefix[1] === 'C' ? this.#counters : undefined
-        handles?.find(table.name)?.attach(isKnown ? table : undefined)
+        handles?.find(table.name)?.attach(change === 'added' ? table : undefined)
       },
       changed: (table, row) => {
         // A map that is held weakly has no listeners.

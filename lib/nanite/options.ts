@@ -104,11 +104,11 @@ export interface RequestSettings {
 /** @throws TelepathineError `ERR_OPTION` */
 export function requestSettings(
   how: How<RequestOptions> | undefined,
-  isPush: boolean,
+  kind: 'request' | 'push',
   mapper: MapperSettings,
 ): RequestSettings {
   const options = typeof how === 'string' || typeof how === 'function' ? { selector: how } : (how ?? {})
-  const given = (isPush ? pushOptions : requestOptions).read(options)
+  const given = (kind === 'push' ? pushOptions : requestOptions).read(options)
   const { target, tags, timeout: ms, intermediateHandler: handler } = given
   if (target !== undefined && typeof target !== 'string') throw refuse('target', target, 'the identity of an agent')
   const persistent = checkFlag('persistent', given['persistent'] ?? mapper.persistent)

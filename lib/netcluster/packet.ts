@@ -31,7 +31,7 @@ export const dataBytesMax = 8 * 1024 * 1024
 export const frameBytesMax = dataBytesMax + eventBytesMax + 1_024
 
 /** Encodes the head of a message, which the data follows. */
-export function encodeHead(channel: string, event: string, broadcast: boolean): Buffer {
+export function encodeHead(channel: string, event: string, broadcast = false): Buffer {
   const channelBytes = Buffer.from(channel)
   const eventBytes = Buffer.from(event)
   const head = Buffer.allocUnsafeSlow(5 + channelBytes.length + eventBytes.length)

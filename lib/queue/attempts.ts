@@ -16,6 +16,7 @@
  *
  * An attempt whose worker was lost is also a *loss*. Some engines count those; see `quarantine.ts`.
  */
+import type { Counting } from './engine.js'
 
 export const firstAttempt = 1
 
@@ -23,18 +24,18 @@ export const firstAttempt = 1
 const backoffMsMax = 300_000
 
 /** The attempt of a job's next delivery. */
-export function nextAttempt(attempt: number, wasAttempt: boolean): number {
-  return wasAttempt ? attempt + 1 : attempt
+export function nextAttempt(attempt: number, counting: Counting): number {
+  return counting === 'counted' ? attempt + 1 : attempt
 }
 
-/** The number of attempts so far. `wasAttempt`: whether the current delivery is one of them. */
-export function attemptsMade(attempt: number, wasAttempt: boolean): number {
-  return Math.max(0, nextAttempt(attempt, wasAttempt) - firstAttempt)
+/** The number of attempts so far. The current delivery is one of them if it is `counted`. */
+export function attemptsMade(attempt: number, counting: Counting): number {
+  return Math.max(0, nextAttempt(attempt, counting) - firstAttempt)
 }
 
 /** Whether a job with this many attempts in all may have another one. */
-export function hasAttemptsLeft(attempt: number, wasAttempt: boolean, attempts: number): boolean {
-  return attemptsMade(attempt, wasAttempt) < attempts
+export function hasAttemptsLeft(attempt: number, counting: Counting, attempts: number): boolean {
+  return attemptsMade(attempt, counting) < attempts
 }
 
 /** What an engine stores for a parked job, so that counting the loss of its worker gives the same attempt again. */
@@ -49,7 +50,7 @@ export function parkedAttempt(attempt: number): number {
  * @param failed the last attempt that is known to have failed; 0 if none
  */
 export function attemptOf(deliveries: number, hops: number, failed: number): number {
-  return Math.max(deliveries - hops, nextAttempt(failed, true))
+  return Math.max(deliveries - hops, nextAttempt(failed, 'counted'))
 }
 
 /** The delay after a failed attempt. It doubles with each attempt; `unit` (0 to 1) scales it to between 50 and 100%. */

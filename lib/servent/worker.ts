@@ -91,14 +91,14 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
       }
       // After the answer, an exception can only be reported on this node.
       const failed = (error: unknown): void => (isAnswered ? this.#parts.failed(error) : reject(error))
-      const returned = (value: unknown, isAwaited: boolean): void => {
+      const returned = (value: unknown, how: 'awaited' | 'direct'): void => {
         if (isAnswered) return
-        if (isAnswer(work, params.length, value, isAwaited)) callback(null, value as T)
-        else if (isAwaited && value !== undefined) this.#warnIgnored()
+        if (isAnswer(work, params.length, value, how === 'awaited')) callback(null, value as T)
+        else if (how === 'awaited' && value !== undefined) this.#warnIgnored()
       }
       attempt(() => {
         const result: unknown = Reflect.apply(work, this, [...params, callback])
-        return isThenable(result) ? result.then((value) => returned(value, true)) : returned(result, false)
+        return isThenable(result) ? result.then((value) => returned(value, 'awaited')) : returned(result, 'direct')
       }, failed)
     })
   }

@@ -62,8 +62,8 @@ export function readHead(frame: Buffer): FrameHead | undefined {
  * Cuts a message into parts with their heads. The message begins with {@link partHeadBytes} free bytes, so that a small
  * one is not copied.
  */
-export function toParts(message: Uint8Array, isStart = false): Buffer[] {
-  const start = isStart ? startBit : 0
+export function toParts(message: Uint8Array, kind?: 'start'): Buffer[] {
+  const start = kind === 'start' ? startBit : 0
   const bytes = Buffer.from(message.buffer, message.byteOffset, message.length)
   if (message.length <= partBytesMax) {
     bytes.writeUInt32BE(lastBit + start + message.length - partHeadBytes)

@@ -454,7 +454,7 @@ export class AdapterHub implements PeerObserver {
 
   #postToAll(fields: readonly unknown[]): void {
     const parts = toParts(encodeMessage(fields))
-    for (const peer of this.#remotes.values()) this.#post(peer, parts, false)
+    for (const peer of this.#remotes.values()) this.#post(peer, parts, 'control')
     this.#check()
   }
 
@@ -462,13 +462,13 @@ export class AdapterHub implements PeerObserver {
   #postFrom({ uid, group }: Pick<LocalServer, 'uid' | 'group'>, peer: RemotePeer, parts: readonly Uint8Array[]): void {
     if (!this.#local.has(uid) && !peer.relisted.has(uid)) {
       peer.relisted.add(uid)
-      this.#post(peer, toParts(encodeMessage([Kind.opened, uid, group])), false)
+      this.#post(peer, toParts(encodeMessage([Kind.opened, uid, group])), 'control')
     }
     this.#post(peer, parts)
   }
 
-  #post(peer: RemotePeer, parts: readonly Uint8Array[], isPacket = true): void {
-    if (!peer.add(parts, isPacket)) {
+  #post(peer: RemotePeer, parts: readonly Uint8Array[], kind: 'packet' | 'control' = 'packet'): void {
+    if (!peer.add(parts, kind === 'packet')) {
       this.#port.reporter.report({
         code: 'ERR_OVERLOAD',
         subject: peer.name,
@@ -490,7 +490,7 @@ export class AdapterHub implements PeerObserver {
   #flush(): void {
     const unflushed = [...this.#unflushed]
     for (const peer of unflushed) {
-      for (const uid of peer.relisted) this.#post(peer, toParts(encodeMessage([Kind.closed, uid])), false)
+      for (const uid of peer.relisted) this.#post(peer, toParts(encodeMessage([Kind.closed, uid])), 'control')
       peer.relisted.clear()
     }
     this.#unflushed.clear()

@@ -86,7 +86,7 @@ export class RemotePeer {
   /** Begins anew with this message. Earlier ones that have not arrived are dropped. */
   start(message: Uint8Array): void {
     this.close()
-    this.#outbox.share(toParts(message, true))
+    this.#outbox.share(toParts(message, 'start'))
     this.#isOpen = true
     this.#isStarted = false
   }

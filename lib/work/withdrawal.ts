@@ -11,8 +11,8 @@ export class Withdrawal implements PendingStop {
   readonly #service: LocalService
   readonly #grace: TimeLimit
 
-  /** @param awaitsAnswers false if the stop of the dispatcher waits for all callers afterwards */
-  constructor(router: MessageRouter, service: LocalService, graceMs: number, awaitsAnswers: boolean) {
+  /** `awaitsAnswers` is false if the stop of the dispatcher waits for all callers afterwards. */
+  constructor(router: MessageRouter, service: LocalService, graceMs: number, { awaitsAnswers = false }) {
     this.#router = router
     this.#service = service
     this.#grace = new TimeLimit(router.port.clock)

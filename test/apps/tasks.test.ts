@@ -6,7 +6,7 @@ import { clock } from './fixtures/clock.js'
 /** Tasks, and what was cancelled of them. */
 function tasksOf(idleMs = 0) {
   const cancelled: [number, boolean][] = []
-  const tasks = new Tasks(clock, idleMs, (id, isSilent) => cancelled.push([id, isSilent]))
+  const tasks = new Tasks(clock, idleMs, (id, why) => cancelled.push([id, why === 'idle']))
   const given: number[] = []
   const add = (options: Partial<TaskOptions> = {}) => {
     const all = { streams: false, signal: new AbortController().signal, emit: async () => undefined, ...options }

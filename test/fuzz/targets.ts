@@ -160,7 +160,7 @@ function readValue(bytes: Uint8Array): void {
 
 function socketIOFrames(): Uint8Array[] {
   const head = writeHead({ sender: 1, receiver: 0, acknowledged: 0, first: 1 })
-  const start = toParts(encodeMessage([0, [['uid', 'group']]]), true)
+  const start = toParts(encodeMessage([0, [['uid', 'group']]]), 'start')
   const message = toParts(encodeMessage([3, 'uid', [2, ['event', 'data'], [], [], {}]]))
   const [large = head] = toParts(encodeMessage([3, 'uid', 'x'.repeat(50_000)]))
   return [Buffer.concat([head, ...start, ...message]), Buffer.concat([head, ...start, large]), head]

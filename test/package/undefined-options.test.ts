@@ -53,7 +53,7 @@ const readers: Readonly<Record<string, (options: object) => unknown>> = {
     fileConfig(options, Object.keys(options) as never[]),
   AgentOptions: agentSettings,
   MapperOptions: mapperSettings,
-  'RequestOptions PushOptions': (options) => requestSettings(options, false, mapperSettings({})),
+  'RequestOptions PushOptions': (options) => requestSettings(options, 'request', mapperSettings({})),
   NCConfig: (options) => checkConfig({ ...options, channels: { control: {} } }),
   NCChannelConfig: (options) => checkConfig({ channels: { control: options } }),
   SimulationOptions: (options) => {

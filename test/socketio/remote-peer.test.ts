@@ -75,7 +75,10 @@ t.test('a peer that acknowledges nothing is given up before memory runs out', as
 
 t.test('frames that arrive in the wrong order drop no messages, and a peer that has forgotten this one does', (t) => {
   const { peer } = setup()
-  const [start, second] = [toParts(encodeMessage([Kind.servers, []]), true), toParts(encodeMessage([Kind.closed, 's']))]
+  const [start, second] = [
+    toParts(encodeMessage([Kind.servers, []]), 'start'),
+    toParts(encodeMessage([Kind.closed, 's'])),
+  ]
   peer.add(toParts(encodeMessage([Kind.closed, 's'])))
   // a new connection is faster than the one that it replaces
   receive(peer, 1, 2, ...second)

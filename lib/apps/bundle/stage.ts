@@ -54,7 +54,7 @@ class Staging {
 
   /** Copies a package, and those of its dependencies that cannot yet be `found` from its place in the copy. */
   async packageAt(from: string, path: string, found: Found): Promise<void> {
-    await this.#folder(from, path, [from], true)
+    await this.#folder(from, path, [from], { isPackage: true })
     const needed = await dependenciesOf(from)
     if (path === '') await hoist(needed, from)
     await this.#besidePackages(join(from, 'node_modules'), posix.join(path, 'node_modules'))
@@ -76,7 +76,7 @@ class Staging {
   }
 
   /** @param above real paths of the folders around this one; following a link to one of them would never end */
-  async #folder(from: string, path: string, above: readonly string[], isPackage: boolean): Promise<void> {
+  async #folder(from: string, path: string, above: readonly string[], { isPackage = false } = {}): Promise<void> {
     const before = this.files.length + this.emptyFolders.length
     for (const name of await readdir(from)) {
       if (isPackage && name === 'node_modules') continue
@@ -94,7 +94,7 @@ class Staging {
         if (above.includes(real)) {
           throw new TelepathineError('ERR_VALUE', `${inner} is a link to a folder around it: it cannot be packed`)
         }
-        await this.#folder(real, inner, [...above, real], false)
+        await this.#folder(real, inner, [...above, real])
       } else if (what.isFile()) {
         await this.#file(real, inner, what.size)
       } else {

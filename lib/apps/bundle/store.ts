@@ -164,11 +164,8 @@ export class Store {
     this.#checkVersion(added, lowest)
     const folder = join(this.#folder, 'manifests', app)
     await mkdir(folder, { recursive: true, mode: 0o700 })
-    await writeWhole(
-      join(folder, `${version}.json`),
-      JSON.stringify({ ...formatOf('manifest'), ...added.signed }),
-      true,
-    )
+    const text = JSON.stringify({ ...formatOf('manifest'), ...added.signed })
+    await writeWhole(join(folder, `${version}.json`), text, { isShared: true })
     this.#add(added)
     const older = this.versions(app).slice(versionsKept)
     const removed = older.filter((each) => each !== added && !this.#owner.needs(each.hash))
@@ -236,7 +233,7 @@ export class Store {
     for (const name of ['archives', 'trees', 'manifests', 'incoming']) {
       await mkdir(join(this.#folder, name), { recursive: true, mode: 0o700 })
     }
-    if (content === undefined) await writeWhole(format, JSON.stringify(formatOf('app store')), true)
+    if (content === undefined) await writeWhole(format, JSON.stringify(formatOf('app store')), { isShared: true })
     // without this file, a package.json above the store would decide the module type of the apps
     const moduleType = join(this.#folder, 'trees', 'package.json')
     if ((await contentOf(moduleType)) === undefined) await writeFile(moduleType, '{}\n')

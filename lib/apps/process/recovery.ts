@@ -117,18 +117,18 @@ export class Recovery {
   /** Records a failure, and returns whether to repeat the job. */
   #isToRepeat(token: string, error: unknown, hadOwn: boolean): boolean {
     if (!(error instanceof ProcessLost)) {
-      if (error instanceof Uncaught) this.#remember(token, { isExplained: true }, true)
+      if (error instanceof Uncaught) this.#remember(token, { isExplained: true }, { isCause: true })
       return false
     }
     const { crash, isAlone } = error
     // this peer ended the process, to stop or replace the app
     if (crash === undefined) return true
     const isCause = !crash.isExplained && (isAlone || hadOwn)
-    this.#remember(token, crash, isCause)
+    this.#remember(token, crash, { isCause })
     return !isCause
   }
 
-  #remember(token: string, crash: Crash, isCause: boolean): void {
+  #remember(token: string, crash: Crash, { isCause }: { isCause: boolean }): void {
     const before = this.#histories.get(token)
     if (isCause) {
       // this job caused the crash, so the other suspected jobs need not run alone

@@ -14,7 +14,7 @@ export class RestartBackoff {
    * @param upMs uptime of the app
    * @param isUseful whether the app completed a task in that time, which makes a quick restart worthwhile
    */
-  crashed(upMs: number, isUseful: boolean): number {
+  crashed(upMs: number, isUseful = false): number {
     this.#crashes = isUseful || upMs >= healthyMs ? 1 : this.#crashes + 1
     return Math.min(pauseMaxMs, pauseMinMs * 2 ** (this.#crashes - 1))
   }

@@ -17,7 +17,7 @@ export function printTable(head: readonly string[], rows: readonly (readonly str
 
 /** Prints a string unchanged, and any other value as JSON. */
 export function printValue(value: unknown): void {
-  if (typeof value === 'string') print(plain(value, true))
+  if (typeof value === 'string') print(plain(value, { keepLines: true }))
   else printJSON(value)
 }
 
@@ -65,7 +65,7 @@ function logLine(line: string): void {
  * Removes control characters from a text, and escapes those that change its direction. `keepLines` keeps line breaks
  * and tabs, and everything if the output is not a terminal.
  */
-export function plain(text: string, keepLines = false): string {
+export function plain(text: string, { keepLines = false } = {}): string {
   if (keepLines && !process.stdout.isTTY) return text
   // eslint-disable-next-line no-control-regex
   const control = keepLines ? /[\u0000-\u0008\u000b-\u001f\u007f-\u009f]/g : /[\u0000-\u001f\u007f-\u009f]/g

@@ -59,9 +59,9 @@ export function checkFormat(kind: Kind, path: string, content: unknown): void {
 /**
  * Writes a file atomically: after a crash it has the old or the new content.
  *
- * @param isShared whether others may write it at the same time. In containers, they can have this process's id
+ * With `isShared`, others may write it at the same time. In containers, they can have this process's id.
  */
-export async function writeWhole(path: string, text: string, isShared = false): Promise<void> {
+export async function writeWhole(path: string, text: string, { isShared = false } = {}): Promise<void> {
   const aside = `${path}.${isShared ? randomBytes(6).toString('hex') : process.pid}.tmp`
   try {
     const handle = await createDurable(aside, 'w', 0o600)
@@ -139,9 +139,9 @@ export class StoredFile {
   }
 
   async #write(): Promise<void> {
-    const { kind, path, text, failed, isShared } = this.#parts
+    const { kind, path, text, failed, isShared = false } = this.#parts
     try {
-      await writeWhole(path, text(), isShared)
+      await writeWhole(path, text(), { isShared })
       this.#failure = undefined
     } catch (cause) {
       const { code, message } = cause as NodeJS.ErrnoException

@@ -66,7 +66,7 @@ interface Selection {
 export function DiscardAll({ name, done }: { readonly name: string; readonly done: () => void }) {
   const { feed } = useShared()
   const [step, setStep] = useState<{ text: string; asks?: Selection; isBusy?: true; isBad?: true }>({ text: '' })
-  const send = async (selection: Selection, dryRun: boolean): Promise<void> => {
+  const send = async (selection: Selection, { dryRun = false } = {}): Promise<void> => {
     setStep({ text: dryRun ? 'Counting…' : 'Discarding…', isBusy: true })
     const { isOk, text } = await request(feed, 'POST', '/discards', { name, ...selection, dryRun })
     if (!isOk) return setStep({ text, isBad: true })
@@ -82,12 +82,12 @@ export function DiscardAll({ name, done }: { readonly name: string; readonly don
   }
   const submit = (event: SubmitEvent): void => {
     event.preventDefault()
-    void send({ before: new Date(fieldsOf(event)('before')).getTime() }, true)
+    void send({ before: new Date(fieldsOf(event)('before')).getTime() }, { dryRun: true })
   }
   const { text, asks, isBusy = false, isBad } = step
   return (
     <>
-      <button type="button" disabled={isBusy} onClick={() => void send({}, true)}>
+      <button type="button" disabled={isBusy} onClick={() => void send({}, { dryRun: true })}>
         Discard all…
       </button>
       <form
@@ -106,7 +106,7 @@ export function DiscardAll({ name, done }: { readonly name: string; readonly don
           <Text of={text} />
           {asks && (
             <>
-              <button type="button" onClick={() => void send(asks, false)}>
+              <button type="button" onClick={() => void send(asks)}>
                 Yes, discard
               </button>
               <button type="button" onClick={() => setStep({ text: '' })}>

@@ -52,10 +52,10 @@ export class Calls {
   }
 
   /** @throws TelepathineError `ERR_STOPPED` */
-  checkRunning(isUnderWay = false): void {
+  checkRunning(call: 'new' | 'underWay' = 'new'): void {
     const { work, caller } = this.#parts
     const { port } = work.router
-    const isStray = !isUnderWay && work.caller.refusesStrayCalls && currentHandler() === undefined
+    const isStray = call === 'new' && work.caller.refusesStrayCalls && currentHandler() === undefined
     if (work.caller.state === 'stopped' || isStray) {
       throw stoppedError()
     }
@@ -135,7 +135,7 @@ export class Calls {
         if (reply[0] === Answer.result) return reply[1]
         if (reply[0] !== Answer.moved) throw errorOf(reply, route.peer)
         routes.forget(lane, route)
-        this.checkRunning(true)
+        this.checkRunning('underWay')
         // Retries pause, because an owner that cannot open the entity would otherwise be asked in a busy loop.
         if (attempt > 1) delayMs = pauseMs(clock.now() - beganAt)
       }

@@ -91,7 +91,7 @@ export class Listener<Event> implements EntityEvents<Event> {
   #connect(): Promise<ValueStream | undefined> {
     const { clock, caller, calls, routes } = this.#parts
     const { signal } = this.#ended
-    const lane = laneOf(this.#key, false)
+    const lane = laneOf(this.#key)
     const traveller = { serial: calls.nextSerial(), dueAt: Infinity, signal, delayMs: 0 }
     // A listener must not be aborted with the handler that created it.
     return outsideHandler(async () => {
@@ -104,7 +104,7 @@ export class Listener<Event> implements EntityEvents<Event> {
         }
         const request: Request = [Ask.listen, this.#key, route.token]
         // The stream ends when its host falls silent, because the entity then moves and the listener must follow.
-        const stream = caller.stream(calls.service, request, { target: route.peer, signal }, true)
+        const stream = caller.stream(calls.service, request, { target: route.peer, signal }, 'silence')
         if ((await nextOf(stream)) === true) return stream
         routes.forget(lane, route)
       }

@@ -13,7 +13,7 @@ import { Ask, type Request, servicesOf } from '../wire.js'
 const locateMs = 2_000
 
 /** Calls made inside a method have separate routes, because a closing shard may still accept such calls. */
-export function laneOf(key: string, isNested: boolean): number {
+export function laneOf(key: string, isNested = false): number {
   return shardOf(key) + (isNested ? shardCount : 0)
 }
 

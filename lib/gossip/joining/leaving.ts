@@ -155,7 +155,7 @@ export class Leaving {
   }
 
   #lacksWrites(member: Member): boolean {
-    return member.contact.heldVersion < this.#holdings.writtenVersion || this.#parts.tables.mayLack(member, false)
+    return member.contact.heldVersion < this.#holdings.writtenVersion || this.#parts.tables.mayLack(member, 'values')
   }
 
   #holdsLog(member: Member): boolean {
@@ -166,7 +166,7 @@ export class Leaving {
   #isSettled(member: Member): boolean {
     const { memberList } = this.#parts
     if (memberList.named(member.name) !== member) return true
-    if (this.#holdsLog(member) && !this.#parts.tables.mayLack(member, true)) return true
+    if (this.#holdsLog(member) && !this.#parts.tables.mayLack(member, 'anything')) return true
     return member.state === 'left' || (member.state === 'dead' && member.contact.wasRefused)
   }
 

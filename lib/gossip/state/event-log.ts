@@ -78,7 +78,7 @@ export class EventLog {
     let block = this.#blocks[this.#blocks.length - 1]
     if (block?.chunk.bytes !== message) {
       crossings.sharedBytesMin++
-      block = this.#begin(message, true)
+      block = this.#begin(message, 'message')
     }
     this.#add(block, entry, start, end - start)
     changed(this)
@@ -219,23 +219,23 @@ export class EventLog {
       }
     }
     const size = Math.min(blockBytesMax, Math.max(blockBytesMin, this.#valueBytes))
-    return this.#begin(new Uint8Array(Math.max(length, size)), false)
+    return this.#begin(new Uint8Array(Math.max(length, size)), 'own')
   }
 
-  #begin(bytes: Uint8Array, isMessage: boolean): EventBlock {
+  #begin(bytes: Uint8Array, memory: 'message' | 'own'): EventBlock {
     // Blocks of one log mostly have as many events.
     const count = this.#blocks[this.#blocks.length - 1]?.keys.length ?? 1
-    const block = this.#newBlock(bytes, isMessage, count)
+    const block = this.#newBlock(bytes, memory, count)
     // The previous block was not checked while it was the newest.
     if (this.#blocks.push(block) > 1) this.#tidy(this.#blocks.length - 2)
     return block
   }
 
-  #newBlock(bytes: Uint8Array, isMessage: boolean, room: number): EventBlock {
+  #newBlock(bytes: Uint8Array, memory: 'message' | 'own', room: number): EventBlock {
     const chunk = newChunk(bytes, this.#signed)
     const numbers = new FloatColumn(room * columns)
     const places = new Column(room * columns)
-    return { keys: [], numbers, places, chunk, isMessage, head: 0, count: 0, dueAt: Infinity }
+    return { keys: [], numbers, places, chunk, isMessage: memory === 'message', head: 0, count: 0, dueAt: Infinity }
   }
 
   #expireIn(block: EventBlock, now: number): void {
@@ -266,7 +266,7 @@ export class EventLog {
     const block = this.#blocks[at] as EventBlock
     const { chunk, keys } = block
     if (!isSparse(block) && block.count >= keys.length * inForceShare) return
-    const copy = this.#newBlock(new Uint8Array(chunk.live), false, block.count)
+    const copy = this.#newBlock(new Uint8Array(chunk.live), 'own', block.count)
     for (let i = block.head; i < keys.length; i++) {
       const entry = entryAt(block, i)
       if (entry === undefined) continue

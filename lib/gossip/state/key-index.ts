@@ -256,8 +256,8 @@ export class KeyIndex implements NumberedRows {
   }
 
   /** All rows in order; see {@link rowsOf}. */
-  rows(withLater = true): IterableIterator<number> {
-    return rowsOf({ index: this }, withLater)
+  rows(options?: { withLater: boolean }): IterableIterator<number> {
+    return rowsOf({ index: this }, options)
   }
 
   get numbering(): RowNumbers {

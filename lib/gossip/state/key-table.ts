@@ -68,7 +68,7 @@ export class KeyTable implements RowOwner {
 
   /** Yields each key with a value, and undefined for each other entry. Omits the keys that are added meanwhile. */
   *walkKeys(now: number): Iterable<string | undefined> {
-    for (const row of this.#index.rows(false)) yield this.#listedKey(row, now)
+    for (const row of this.#index.rows({ withLater: false })) yield this.#listedKey(row, now)
   }
 
   #listedKey(row: number, now: number): string | undefined {

@@ -21,10 +21,9 @@ export interface NumberedRows {
 
 /**
  * All rows in order. As with a Map, keys may be added and deleted meanwhile. The owner may also replace its index.
- *
- * @param withLater whether it includes the keys that are added meanwhile
+ * Without `withLater`, it leaves out the keys that are added meanwhile.
  */
-export function* rowsOf(owner: { readonly index: NumberedRows }, withLater: boolean): IterableIterator<number> {
+export function* rowsOf(owner: { readonly index: NumberedRows }, { withLater = true } = {}): Generator<number> {
   // `end` and `next` are former numbers.
   let { numbering, rowCount: end } = owner.index
   for (let next = 0; ; next++) {

@@ -80,7 +80,7 @@ export class LogCopies {
   copyAll(now: number): void {
     this.strangerUntil = now + strangerMs
     const live = this.#live()
-    for (const table of this.#store.all()) for (const row of table.rows()) this.#examine(table, row, live, true, now)
+    for (const table of this.#store.all()) for (const row of table.rows()) this.#examine(table, row, live, 'copy', now)
   }
 
   /** A key has another write. */
@@ -99,7 +99,7 @@ export class LogCopies {
       const live = this.#live()
       for (const [stored, table] of this.#replaced) {
         const row = table.find(stored.slice(table.prefix.length))
-        if (row >= 0 && !this.#examine(table, row, live, false, now)) this.review(now)
+        if (row >= 0 && !this.#examine(table, row, live, 'check', now)) this.review(now)
       }
       this.#replaced.clear()
       this.#replacedAt = Infinity
@@ -122,7 +122,7 @@ export class LogCopies {
       if (left <= 0) [live, copiers, areNeeded] = this.#survey()
       for (const row of table.rows()) {
         const isOwnTurn = areNeeded && copiers[(table.keyHashAt(row) + turn) % copiers.length] === this.#memberList.self
-        if (!this.#examine(table, row, live, isOwnTurn, this.#now) && areNeeded) isDone = false
+        if (!this.#examine(table, row, live, isOwnTurn ? 'copy' : 'check', this.#now) && areNeeded) isDone = false
         if (++left < thresholds.copiedMax) continue
         crossings.copiedMax++
         left = 0
@@ -146,7 +146,7 @@ export class LogCopies {
   }
 
   /** Applies both rules to a row. Returns false if it still needs a copy. */
-  #examine(table: Table, row: number, live: readonly Member[], copies: boolean, now: number): boolean {
+  #examine(table: Table, row: number, live: readonly Member[], task: 'copy' | 'check', now: number): boolean {
     const stored = table.prefix + table.keyAt(row)
     const reading = table.at(row)
     const recordIn = (member: Member): Uint8Array | undefined => {
@@ -162,7 +162,7 @@ export class LogCopies {
     // Such a peer ends an expired value itself. It needs the end only against a record that it still reads.
     const isIdle = reading.state === State.ended && this.#memberList.members().every((member) => !recordIn(member))
     if (isIdle || reading.deadline <= now) return true
-    return copies && this.#own.copy(stored, this.#copyOf(reading), reading.deadline, now)
+    return task === 'copy' && this.#own.copy(stored, this.#copyOf(reading), reading.deadline, now)
   }
 
   #copyOf({ author, record, proof: rest }: Reading): Uint8Array {

@@ -88,7 +88,7 @@ export class EntryWriter {
 
   #nextTable(): boolean {
     const table = this.#tablesLeft-- > 0 ? (this.#tables.next().value as Table | undefined) : undefined
-    this.#current = table && { table, rows: rowsOf(table, false), isNamed: false }
+    this.#current = table && { table, rows: rowsOf(table, { withLater: false }), isNamed: false }
     return table !== undefined
   }
 

@@ -144,7 +144,7 @@ export class Table implements TimerOwner {
 
   /** Yields each key with a value, and undefined for each deletion. Keys that are added meanwhile are left out. */
   *walkKeys(now: number): Iterable<string | undefined> {
-    for (const row of rowsOf(this, false)) yield this.#hasValue(row, now) ? this.keyAt(row) : undefined
+    for (const row of rowsOf(this, { withLater: false })) yield this.#hasValue(row, now) ? this.keyAt(row) : undefined
   }
 
   #hasValue(row: number, now: number): boolean {
@@ -152,7 +152,7 @@ export class Table implements TimerOwner {
   }
 
   rows(): IterableIterator<number> {
-    return rowsOf(this, true)
+    return rowsOf(this)
   }
 
   at(row: number): Reading {

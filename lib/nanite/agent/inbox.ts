@@ -142,7 +142,7 @@ export class PushInbox {
     // The action continues the trace of its own push, not of the one that frees the slot.
     const scope = new AsyncResource('telepathine:push')
     const begin = (): void => void scope.runInAsyncScope(() => runHandler(push, () => this.#run(push)))
-    push.leaveQueue = this.#router.server.runner.enterJob(this.#requests, false, begin)
+    push.leaveQueue = this.#router.server.runner.enterJob(this.#requests, 'ordinary', begin)
     return push.outcome
   }
 

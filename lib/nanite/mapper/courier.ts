@@ -104,12 +104,12 @@ export class Courier {
     await Promise.all(this.#attempts)
   }
 
-  #place(delivery: Delivery, wasRefused = false): void {
+  #place(delivery: Delivery, state: 'new' | 'refused' = 'new'): void {
     const { order } = delivery
     const { clock } = this.#parts
     if (order.waitsForRoom) delivery.lane = laneOf(delivery)
     if (!this.#backlog.has(delivery.lane) && this.#proceed(delivery)) return
-    this.#backlog.add(delivery, wasRefused)
+    this.#backlog.add(delivery, state === 'refused')
     delivery.cancelTimer = afterLong(clock, (order.dueAt ?? Infinity) - clock.now(), () => {
       if (!this.#backlog.delete(delivery)) return
       this.#parts.failed(order, delivery.agent, { code: 'ERR_TIMEOUT', message: 'no agent had room in time' })
@@ -215,7 +215,7 @@ export class Courier {
     if (this.#isStopped || isGivenUp || !isNotStarted(error)) return this.#parts.failed(order, agent.identity, error)
     if (!isBusy || !order.waitsForRoom) delivery.tried.add(agent.identity)
     delivery.lastFailure = isBusy && order.waitsForRoom ? undefined : error
-    this.#place(delivery, true)
+    this.#place(delivery, 'refused')
   }
 
   #giveUp({ order, agent, isSole, cancelTimer }: Delivery, failure: Failure): void {

@@ -203,8 +203,7 @@ export class Mapper {
   ): string | false
   request(type: string, ...given: readonly unknown[]): string | false {
     const { payload, how, callback } = requestArguments<Callback>(given)
-    const settings = requestSettings(how, false, this.#settings)
-    const order = this.#order(type, payload, settings, false, callback)
+    const order = this.#order('request', type, payload, how, callback)
     const started = this.#start(order)
     return started === true ? order.job.token : started
   }
@@ -217,7 +216,7 @@ export class Mapper {
    * @throws TelepathineError as {@link Mapper.request}; `ERR_VALUE` or `ERR_TOO_LARGE` for an invalid payload
    */
   push(type: string, payload: unknown = '', how?: How<PushOptions>): boolean | 'offline' {
-    return this.#start(this.#order(type, payload, requestSettings(how, true, this.#settings), true, undefined))
+    return this.#start(this.#order('push', type, payload, how))
   }
 
   /**
@@ -262,13 +261,8 @@ export class Mapper {
     await this.#courier.stop(mapperStopped)
   }
 
-  #order(
-    type: string,
-    payload: unknown,
-    settings: RequestSettings,
-    isPush: boolean,
-    callback: Callback | undefined,
-  ): Order {
+  #order(kind: 'request' | 'push', type: string, payload: unknown, how?: How<RequestOptions>, done?: Callback): Order {
+    const settings = requestSettings(how, kind, this.#settings)
     checkRoute(type)
     if (this.#isStopped) throw new TelepathineError('ERR_STOPPED', 'this mapper is stopped; create another')
     const token = this.#token()
@@ -278,10 +272,10 @@ export class Mapper {
     } catch (error) {
       request = error instanceof TelepathineError ? error : new TelepathineError('ERR_VALUE', String(error))
     }
-    const hasCallback = callback !== undefined
+    const [isPush, hasCallback] = [kind === 'push', done !== undefined]
     const { timeoutMs = isPush ? Infinity : hasCallback ? settings.defaultTimeoutMs : undefined } = settings
     const dueAt = timeoutMs === undefined ? undefined : this.#port.clock.now() + timeoutMs
-    const job = this.#job(type, token, settings, callback)
+    const job = this.#job(type, token, settings, done)
     return { isPush, hasCallback, request, settings, job, dueAt, waitsForRoom: isPush }
   }
 

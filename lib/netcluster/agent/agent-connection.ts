@@ -174,7 +174,7 @@ export class AgentConnection implements BatchTarget {
 
   destroy(): void {
     if (this.#owed > 0) this.#tally?.write(this.#due)
-    this.#tally?.close(this.#owed > 0)
+    this.#tally?.close({ isNeeded: this.#owed > 0 })
     this.#socket.destroy()
   }
 
@@ -311,7 +311,7 @@ export class AgentConnection implements BatchTarget {
 
   #closed(): void {
     clearTimeout(this.#timer)
-    this.#tally?.close(false)
+    this.#tally?.close({ isNeeded: false })
     this.#releaseAll()
     this.#handlers.left(this)
   }

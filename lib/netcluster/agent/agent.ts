@@ -175,13 +175,13 @@ export class NCAgent {
    * @throws TelepathineError `ERR_KEY` for an invalid pattern, `ERR_OPTION` for an invalid listener
    */
   on<T = unknown>(pattern: string | RegExp, listener: (packet: NCPacket<T>) => unknown): this {
-    this.#listeners.add(pattern, listener as NCListener, false)
+    this.#listeners.add(pattern, listener as NCListener)
     return this
   }
 
   /** Adds a listener that is called once; see {@link NCAgent.on}. */
   once<T = unknown>(pattern: string | RegExp, listener: (packet: NCPacket<T>) => unknown): this {
-    this.#listeners.add(pattern, listener as NCListener, true)
+    this.#listeners.add(pattern, listener as NCListener, { once: true })
     return this
   }
 

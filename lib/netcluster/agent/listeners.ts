@@ -22,7 +22,7 @@ export class Listeners {
   readonly #byEvent = new Map<string, readonly Entry[]>()
 
   /** @throws TelepathineError `ERR_KEY` for an invalid pattern, `ERR_OPTION` for an invalid listener */
-  add(pattern: string | RegExp, listener: NCListener, once: boolean): void {
+  add(pattern: string | RegExp, listener: NCListener, { once = false } = {}): void {
     const matches = eventMatcher(pattern)
     if (typeof listener !== 'function') {
       throw refuse('listener', listener, 'a function')

@@ -82,7 +82,7 @@ export class Control {
   }
 
   #respond(agent: AgentConnection, event: string, data: unknown): void {
-    const head = encodeHead(controlChannel, `${event}-response`, false)
+    const head = encodeHead(controlChannel, `${event}-response`)
     let frame: BorrowedBytes
     try {
       frame = encodeValue(data, responseBytesMax, head.length)

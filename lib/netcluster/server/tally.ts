@@ -40,7 +40,7 @@ export class Tally {
   }
 
   /** Ends the writing. The file stays only if the agent still needs it. */
-  close(isNeeded: boolean): void {
+  close({ isNeeded }: { isNeeded: boolean }): void {
     this.#isWritable = false
     if (this.#file === undefined) return
     closeSync(this.#file)

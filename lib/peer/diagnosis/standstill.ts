@@ -40,7 +40,7 @@ export class StandstillCheck {
     const moving = new Set(leads.filter((it) => isReceiving(it.partner) || isReceiving(it.owner)).map(({ id }) => id))
     const before = new Map(this.#waits)
     const stuck = new Set<string>()
-    const follow = (key: string, peer: string, isFault: boolean): void => {
+    const follow = (key: string, peer: string, { isFault }: { isFault: boolean }): void => {
       const wait = before.get(key) ?? { ms: 0, beat: 0, silentMs: 0, isFault }
       this.#waits.set(key, wait)
       wait.isFault ||= isFault
@@ -48,9 +48,10 @@ export class StandstillCheck {
     }
     this.#waits.clear()
     for (const { partner, id, version } of leads) {
-      if (!moving.has(id)) follow(`${partner} ${id} ${version}`, partner, true)
+      if (!moving.has(id)) follow(`${partner} ${id} ${version}`, partner, { isFault: true })
     }
-    for (const peer of askedPeers) if (!isReceiving(peer)) follow(peer, peer, transport.progressOf(peer) === 'failing')
+    for (const peer of askedPeers)
+      if (!isReceiving(peer)) follow(peer, peer, { isFault: transport.progressOf(peer) === 'failing' })
     if (stuck.size > 0) this.#report([...stuck])
   }
 

@@ -118,7 +118,7 @@ export class BrokerDeliveries {
     if (isDoubtful && !delivery.isLatest) {
       return this.#letGo(delivery, () => delivery.channel.nack(delivery.message))
     }
-    const attempt = nextAttempt(delivery.attempt, counting === 'counted')
+    const attempt = nextAttempt(delivery.attempt, counting)
     const next = { ...header, attempt, serial: header.serial + 1, dueAt: Date.now() + delayMs }
     await jobs.publish(delivery, next, isDoubtful)
     await outcomes.storeOver(revisionOf(delivery.token, header))
@@ -202,13 +202,14 @@ export class BrokerDeliveries {
     const isReturned = returnsOf(message) > 0
     // after a crash, the broker does not mark messages as redelivered that it had delivered before
     const isOlder = Number(headers['sent'] ?? 0) < this.#parts.broker.connectedSince + skewMs
+    // a job that was delivered before it was due has not been tried
+    const counting = isReturned && header.dueAt - Date.now() < stepMsMin ? 'counted' : 'uncounted'
     const delivery: BrokerDelivery = {
       id: ++this.#ids,
       token: String(messageId),
       service: consumer.service,
       bytes: message.content,
-      // a job that was delivered before it was due has not been tried
-      attempt: nextAttempt(header.attempt, isReturned && header.dueAt - Date.now() < stepMsMin),
+      attempt: nextAttempt(header.attempt, counting),
       isDoubtful: message.fields.redelivered || isOlder,
       mark: String(headers['mark']),
       header,

@@ -71,11 +71,11 @@ export class HeldTable {
     this.#table.put(markOf(process), [0, false])
   }
 
-  put({ token, attempt, losses, process, batch }: HeldJob, { isParked }: { isParked: boolean }): void {
+  put({ token, attempt, losses, process, batch }: HeldJob, state: 'parked' | 'begun'): void {
     const held = this.#batch(['held', process, batch])
-    held.attempts.set(token, isParked ? parkedAttempt(attempt) : attempt)
+    held.attempts.set(token, state === 'parked' ? parkedAttempt(attempt) : attempt)
     held.isChanged = true
-    if (attempt > firstAttempt) this.#table.put(['losses', process, batch, token], [losses, isParked])
+    if (attempt > firstAttempt) this.#table.put(['losses', process, batch, token], [losses, state === 'parked'])
   }
 
   /** Returns whether the job was held. */

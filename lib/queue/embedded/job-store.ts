@@ -144,7 +144,7 @@ export class EmbeddedJobStore {
       if (taken.length % batchMax === 0) batch = this.#nextSeq()
       const { service, bytes } = job
       const held = { token, service, bytes, attempt, losses, process, batch }
-      this.#held.put(held, { isParked: losses >= quarantineLosses })
+      this.#held.put(held, losses >= quarantineLosses ? 'parked' : 'begun')
       this.#counts.change(service, JobState.ready, -1)
       this.#counts.change(service, JobState.held, 1)
       taken.push(held)
@@ -213,13 +213,13 @@ export class EmbeddedJobStore {
 
   /** Stores that a held job has not begun. */
   park(held: HeldJob): void {
-    if (this.#held.has(held)) this.#held.put(held, { isParked: true })
+    if (this.#held.has(held)) this.#held.put(held, 'parked')
   }
 
   /** Stores that a parked job begins. False if it is not held any more. */
   unpark(held: HeldJob): boolean {
     if (!this.#held.has(held)) return false
-    this.#held.put(held, { isParked: false })
+    this.#held.put(held, 'begun')
     return true
   }
 
@@ -539,17 +539,16 @@ export class EmbeddedJobStore {
   /** Removes a process, and returns the jobs it held to the queue. */
   leave(process: string, counting: Counting, now: number): void {
     this.#table.remove(['life', process])
-    const hasDied = counting === 'counted'
     const left = this.#held.removeProcess(process)
     const quarantined = left.filter(({ hasBegun, losses }) => hasBegun && losses >= quarantineLosses)
     const lastBatch = Math.max(...quarantined.map(({ batch }) => batch))
     for (const { token, attempt, batch, hasBegun, losses: before } of left) {
       let job = this.#job(token)
       if (job === undefined) continue
-      const losses = hasDied && hasBegun ? before + 1 : before
+      const losses = counting === 'counted' && hasBegun ? before + 1 : before
       if (losses > before && losses >= quarantineLosses) job = this.#rerank(token, batch === lastBatch ? 1 : 2)
       this.#counts.change(job.service, JobState.held, -1)
-      this.#wait(waitingRow(token, Math.max(firstAttempt, nextAttempt(attempt, hasDied)), losses), job, 0, now)
+      this.#wait(waitingRow(token, Math.max(firstAttempt, nextAttempt(attempt, counting)), losses), job, 0, now)
     }
     for (const { key, value } of this.#table.all(['lingers'])) {
       const [[, token], [holder]] = [key, value]

@@ -352,7 +352,7 @@ export class LocalConsumers {
 
   requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
     return this.settle(delivery, (held, jobStore, now) => {
-      jobStore.requeue(held, nextAttempt(held.attempt, counting === 'counted'), delayMs, now)
+      jobStore.requeue(held, nextAttempt(held.attempt, counting), delayMs, now)
     })
   }
 

@@ -44,7 +44,7 @@ export function storesOf(functions: Functions, { schema, version, obstacle }: In
     return (await call<ItemAnswer>('use_items', requests)).sort(([one], [other]) => one - other)
   }
   const [send, sendReads] = [batched(use), batched(use)]
-  const page = async ({ store, prefix, from }: ItemRange, clears: boolean) => {
+  const page = async ({ store, prefix, from }: ItemRange, { clears = false } = {}) => {
     const args = { store: toHex(store), prefix: toHex(prefix), from: toHex(from), clears }
     const [[next, keys] = [null, []]] = await call<[Hex | null, Hex[]]>('page_items', args)
     return { keys: keys.map(textOf), next: next === null ? undefined : textOf(next) }
@@ -73,8 +73,8 @@ export function storesOf(functions: Functions, { schema, version, obstacle }: In
   return {
     get,
     change,
-    keys: (range) => asRead(() => page(range, false)),
-    clear: async (range) => (await page(range, true)).next,
+    keys: (range) => asRead(() => page(range)),
+    clear: async (range) => (await page(range, { clears: true })).next,
   }
 }
 

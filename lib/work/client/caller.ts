@@ -70,15 +70,15 @@ export class Caller {
     await Promise.all(peers.map((target) => pushOne({ ...settings, select: undefined, target }, encoded)))
   }
 
-  /** @param endsWithSilence see {@link ResultSink.endsWithSilence} */
-  stream<T>(name: string, input: unknown, options: CallOptions | undefined, endsWithSilence = false): ValueStream<T> {
+  /** @param endedBy for `silence`, see {@link ResultSink.endsWithSilence} */
+  stream<T>(name: string, input: unknown, options: CallOptions | undefined, endedBy?: 'silence'): ValueStream<T> {
     const settings = callSettings(options)
     if (settings.select === 'all') {
       throw new TelepathineError('ERR_OPTION', 'select must choose one worker; gather() calls all')
     }
     if (settings.wait) throw new TelepathineError('ERR_OPTION', 'wait must be false for a stream, got true')
     const chunks = new ChunkStream<T>()
-    chunks.endsWithSilence = endsWithSilence
+    chunks.endsWithSilence = endedBy === 'silence'
     const call = this.#call(name, input, CallFlag.stream, settings, Infinity, chunks)
     const { client } = this.#router
     chunks.begin({

@@ -81,8 +81,8 @@ export class RetryBudget {
     this.#tokens = Math.min(this.#tokens + tokensPerCall, tokensMax)
   }
 
-  answered(isBusy: boolean): void {
-    this.#busyShare += ((isBusy ? 1 : 0) - this.#busyShare) * newWeight
+  answered(answer: 'busy' | 'other'): void {
+    this.#busyShare += ((answer === 'busy' ? 1 : 0) - this.#busyShare) * newWeight
   }
 
   /** Takes a token for a retry. Returns false when the budget allows none. */

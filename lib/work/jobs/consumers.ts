@@ -304,7 +304,7 @@ export class Consumers {
     const job = decodeJob(delivery.bytes)
     if (job === undefined) return this.#skip(delivery, () => settlement.unreadable(delivery))
     if (isExpired(job, this.#parts.port.clock)) return this.#skip(delivery, () => settlement.expired(delivery, job))
-    if (!hasAttemptsLeft(delivery.attempt, false, job.settings.attempts)) {
+    if (!hasAttemptsLeft(delivery.attempt, 'uncounted', job.settings.attempts)) {
       return this.#skip(delivery, () => settlement.workersLost(delivery, job))
     }
     if (consumer.isClosed) return this.#skip(delivery, () => settlement.notBegun(delivery))
@@ -355,8 +355,8 @@ export class Consumers {
     let hasBegun = false
     // A rate-limited job is urgent. If it waited behind all direct calls, its rate would depend on their number.
     // A quarantined job would hold up all other such jobs.
-    const isUrgent = delivery.isPaced === true || delivery.isQuarantined === true
-    const leave = this.#parts.runner.enterJob(consumer.service, isUrgent, () => {
+    const urgency = delivery.isPaced === true || delivery.isQuarantined === true ? 'urgent' : 'ordinary'
+    const leave = this.#parts.runner.enterJob(consumer.service, urgency, () => {
       hasBegun = true
       consumer.waiting.delete(delivery)
       const call = new JobCall(delivery, job)

@@ -148,7 +148,8 @@ export class DurableJobs {
     const call = this.consumers.running(question.token)
     if (call === undefined) return { isHeld: false }
     if (question.want !== 'status') return { isHeld: true, progress: call.lastChunk }
-    return { isHeld: true, job: { ...runningInfo(call, this.#port.name, true), name: call.delivery.service } }
+    const info = runningInfo(call, this.#port.name, { details: true })
+    return { isHeld: true, job: { ...info, name: call.delivery.service } }
   }
 
   /** The engine's rules for the jobs of a name, which all peers follow. `what` names the method in an error. */

@@ -45,7 +45,7 @@ export async function listJobs(
     if (engine.lists === undefined)
       throw refuse('state', state, 'running, unless the queue is in a folder (file:) or on PostgreSQL')
     const { jobs, next } = await engine.lists.page(service, state, limit, from, manner)
-    return { jobs: jobs.map((job) => infoOf(job, details)), next }
+    return { jobs: jobs.map((job) => infoOf(job, { details })), next }
   }
   const after = from ?? ''
   const [held, answers] = await Promise.all([
@@ -54,25 +54,25 @@ export async function listJobs(
   ])
   const reported = new Map(answers.flatMap(({ running = [] }) => running).map((job) => [job.token, job]))
   // the engine also knows the jobs of workers that do not answer; those that do may use another queue
-  const known = held?.map((job) => reported.get(job.token) ?? infoOf(job, details)) ?? reported.values()
+  const known = held?.map((job) => reported.get(job.token) ?? infoOf(job, { details })) ?? reported.values()
   const jobs = firstBehind(after, limit + 1, known)
   return { jobs: jobs.slice(0, limit), next: jobs.length > limit ? jobs[limit - 1]?.token : undefined }
 }
 
 /** The answer of the peer `worker`, which runs these calls. */
 export function listRunning(calls: readonly JobCall[], worker: string, question: RunningQuestion): JobInfo[] {
-  const { service, after, limit, details = false } = question
+  const { service, after, limit } = question
   const own = calls.filter(({ delivery }) => delivery.service === service)
   return firstBehind(
     after,
     limit,
     own.map((call) => ({ token: call.delivery.token, call })),
-  ).map(({ call }) => runningInfo(call, worker, details))
+  ).map(({ call }) => runningInfo(call, worker, question))
 }
 
-export function runningInfo({ delivery, lastChunk }: JobCall, worker: string, details: boolean): JobInfo {
+export function runningInfo({ delivery, lastChunk }: JobCall, worker: string, { details = false }): JobInfo {
   const { token, bytes, attempt } = delivery
-  const info = infoOf({ token, bytes, dueAt: undefined, attempts: attempt }, details)
+  const info = infoOf({ token, bytes, dueAt: undefined, attempts: attempt }, { details })
   return { ...info, progress: shortOf(lastChunk), ...(details && { worker }) }
 }
 
@@ -143,7 +143,8 @@ function statusOf(found: FoundJob, bytesMax: number): JobStatus {
     ...(service !== undefined && { name: service }),
     ...(finishedAt !== undefined && { finishedAt }),
   }
-  if (state !== 'finished') return { ...known, state, ...(bytes && infoOf({ ...found, bytes }, true, bytesMax)) }
+  if (state !== 'finished')
+    return { ...known, state, ...(bytes && infoOf({ ...found, bytes }, { details: true, bytesMax })) }
   const outcome = found.outcome && decodeOutcome(found.outcome)
   if (outcome === undefined) return { ...known, state: 'failed', error: unreadableOutcome() }
   // The outcome of a cancellation has no attempts, and its peer is no worker.
@@ -154,8 +155,7 @@ function statusOf(found: FoundJob, bytesMax: number): JobStatus {
 
 function infoOf(
   { token, bytes, dueAt, attempts, outcome }: ListedJob,
-  details: boolean,
-  bytesMax = valueBytesMax,
+  { details = false, bytesMax = valueBytesMax },
 ): JobInfo {
   const job = decodeJob(bytes)
   const info = { token, key: job?.key, from: job?.from ?? '', enqueuedAt: job?.enqueuedAt ?? 0, dueAt }

@@ -81,19 +81,20 @@ export class Settlement {
     const error = toError(thrown)
     if (this.#port.announcer.isWanted('job', 'failed')) {
       const input = await this.#inputOf(job)
-      this.#announce('failed', delivery, { input, attempt: attemptsMade(delivery.attempt, true), error })
+      this.#announce('failed', delivery, { input, attempt: attemptsMade(delivery.attempt, 'counted'), error })
     }
     if (refusal === Refusal.denied) {
-      const record = recordOf(thrown, false)
+      const record = recordOf(thrown)
       const failure = this.#failure(delivery, 'ERR_DENIED', `${service} denied the job: ${record.message}`)
       return this.#bury(delivery, { ...failure, record: record.cause }, error)
     }
     if (isInvalidInput(thrown)) {
-      const record = recordOf(thrown, false)
+      const record = recordOf(thrown)
       return this.#bury(delivery, { ...this.#failure(delivery, 'ERR_VALUE', record.message), record }, error)
     }
     const failure = this.#handlerFailure(delivery, thrown)
-    if (!hasAttemptsLeft(delivery.attempt, true, job.settings.attempts)) return this.#bury(delivery, failure, error)
+    if (!hasAttemptsLeft(delivery.attempt, 'counted', job.settings.attempts))
+      return this.#bury(delivery, failure, error)
     await this.#putBack(
       delivery,
       backoffAfter(delivery.attempt, job.settings.backoffMs, this.#port.random.unit()),
@@ -107,7 +108,7 @@ export class Settlement {
     const what = hasSucceeded
       ? 'the job is done, but its result cannot be stored'
       : 'the job failed, and its error cannot be stored'
-    const error = new Error(`${what}: ${recordOf(cause, false).message}`, { cause })
+    const error = new Error(`${what}: ${recordOf(cause).message}`, { cause })
     const failure = this.#handlerFailure(delivery, error)
     try {
       // A job that succeeded is finished, because a dead letter could be retried and run twice.
@@ -206,7 +207,7 @@ export class Settlement {
     message: string,
   ): JobFailure {
     const isBegun = code === 'ERR_HANDLER' || code === 'ERR_DENIED'
-    const attempts = attemptsMade(attempt, isBegun)
+    const attempts = attemptsMade(attempt, isBegun ? 'counted' : 'uncounted')
     return { isDone: false, peer: this.#port.name, attempt: attempts, code, message, record: undefined }
   }
 }

@@ -32,7 +32,7 @@ const causeTextMax = 1_024
 const errorsMax = 16
 
 /** Records any thrown value. Without `withStack`, it leaves out each `stack`, but changes no text. Never throws. */
-export function recordOf(thrown: unknown, withStack: boolean): ErrorRecord {
+export function recordOf(thrown: unknown, withStack = false): ErrorRecord {
   // the errors above the current one, as causes may form a circle
   const path = new Set<unknown>()
   let left = errorsMax

@@ -18,9 +18,9 @@ t.test('a version that fails before it listens does not end the old one', async 
   const late = 'setTimeout(() => { throw new Error("no database") }, 2500)'
   const { slot, stands, ask } = await slotFor(t, { 1: echo('1'), 2: late })
   const good = order({ hash: '1' })
-  slot.follow(good, true)
+  slot.follow(good, { isChosen: true })
   await stands(running(good))
-  slot.follow(order({ hash: '2' }), true)
+  slot.follow(order({ hash: '2' }), { isChosen: true })
   await stands(({ state }) => state !== 'starting' && state !== 'ready')
   t.match(slot.standing, { state: 'failed', error: /no database/, version: 1 })
   t.match(await ask(), { tag: '1' })
@@ -35,7 +35,7 @@ t.test('a version that never takes tasks ends the old one after the time for the
   const { slot, stands } = await slotFor(t, { 1: echo('1'), 2: quiet, 3: quiet }, { clock: hasty })
   for (const hash of ['1', '2', '3']) {
     const want = order({ hash })
-    slot.follow(want, true)
+    slot.follow(want, { isChosen: true })
     await stands(running(want))
     t.equal(slot.standing.notice, hash === '2' ? 'it takes no tasks so far, unlike the version before' : undefined)
   }
@@ -64,7 +64,7 @@ for (const [kind, file, program, error] of [
     const { slot, stands, ask, folder } = await slotFor(t, { 1: echo('1') }, { clock: impatient })
     await writeFiles(folder, { [`2/${file}`]: program })
     for (const hash of ['1', '2']) {
-      slot.follow(order({ hash }), true)
+      slot.follow(order({ hash }), { isChosen: true })
       await stands(({ state }) => state === 'running' || state === 'failed')
     }
     t.match(slot.standing, error ? { state: 'failed', error, version: 1 } : { state: 'running', version: 2 })
@@ -74,11 +74,11 @@ for (const [kind, file, program, error] of [
 
 t.test('a peer without the old version refuses an idle handler only if the order replaces a worker', async (t) => {
   const { slot, stands } = await slotFor(t, { 2: idle }, { clock: impatient, waitForTurn: async () => true })
-  slot.follow(order({ hash: '2', replacesWorker: true }), true)
+  slot.follow(order({ hash: '2', replacesWorker: true }), { isChosen: true })
   await stands(({ state }) => state === 'running' || state === 'failed')
   t.match(slot.standing, { state: 'failed', error: /`telepathine stop` before/ })
   const want = order({ hash: '2' })
-  slot.follow(want, true)
+  slot.follow(want, { isChosen: true })
   await stands(running(want))
 })
 
@@ -103,7 +103,7 @@ t.test('an app that listens on a port is replaced', async (t) => {
   const { slot, stands, ask } = await slotFor(t, { 1: serving('1'), 2: serving('2') })
   for (const hash of ['1', '2']) {
     const want = order({ hash })
-    slot.follow(want, true)
+    slot.follow(want, { isChosen: true })
     await stands(running(want))
     t.match(await ask(), { tag: hash })
   }
@@ -118,11 +118,11 @@ t.test('a version whose port a third program holds leaves the old one running', 
   const logging = `${listening}.on('error', (error) => (console.error(error), process.exit(1)))`
   const { slot, stands, ask } = await slotFor(t, { 1: echo('1'), 2: listening, 3: logging })
   const good = order({ hash: '1' })
-  slot.follow(good, true)
+  slot.follow(good, { isChosen: true })
   await stands(running(good))
   const before = await ask()
   for (const hash of ['2', '3']) {
-    slot.follow(order({ hash }), true)
+    slot.follow(order({ hash }), { isChosen: true })
     await stands(({ state }) => state === 'failed')
     t.strictSame(await ask(), before)
   }
@@ -131,7 +131,7 @@ t.test('a version whose port a third program holds leaves the old one running', 
 t.test('the status of an app names an export that gets no tasks', async (t) => {
   const { slot, stands } = await slotFor(t, { 1: 'module.exports = (n) => n; setInterval(() => {}, 1000)' })
   const want = order({ hash: '1' })
-  slot.follow(want, true)
+  slot.follow(want, { isChosen: true })
   await stands(running(want))
   t.match(slot.standing, { error: undefined, notice: /telepathine = 'handler'/ })
 })
@@ -151,7 +151,7 @@ for (const type of ['commonjs', 'module']) {
       }
       if (tag) await writeFiles(folder, files)
       const want = order()
-      slot.follow(want, true)
+      slot.follow(want, { isChosen: true })
       await stands(running(want))
       return ask()
     }
@@ -169,7 +169,7 @@ t.test('a process is replaced when a link to its modules has moved', async (t) =
     await rm(join(folder, 'current'), { force: true })
     await symlink(tag, join(folder, 'current'))
     const want = order()
-    slot.follow(want, true)
+    slot.follow(want, { isChosen: true })
     await stands(running(want))
     t.match(await ask(), { tag })
   }

@@ -134,7 +134,7 @@ t.test('an iteration without later keys finds its place and its end after compac
   const keys = Array.from({ length: 500 }, (_, i) => `key ${i}`)
   for (const key of keys) index.add(key)
   const seen: string[] = []
-  for (const row of index.rows(false)) {
+  for (const row of index.rows({ withLater: false })) {
     const key = index.keyAt(row)
     if (seen.push(key) > keys.length) break
     index.delete(row)

@@ -7,7 +7,7 @@ import { RawConnection, on, serve } from '../fixtures/channels.js'
 const empty = Buffer.of(0xc0)
 
 function message(channel: string, event: string): Uint8Array {
-  return Buffer.concat([encodeHead(channel, event, false), empty])
+  return Buffer.concat([encodeHead(channel, event), empty])
 }
 
 t.test('a client that violates the protocol is disconnected, without affecting others', async (t) => {

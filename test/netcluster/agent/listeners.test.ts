@@ -13,9 +13,9 @@ function fail(error: unknown): void {
 t.test('listeners are called in the order of their registration', async (t) => {
   const listeners = new Listeners()
   const calls: string[] = []
-  listeners.add('.*', ({ event }) => calls.push(`all ${event}`), false)
-  listeners.add('log', ({ event }) => calls.push(`log ${event}`), false)
-  listeners.add('lo', ({ event }) => calls.push(`lo ${event}`), false)
+  listeners.add('.*', ({ event }) => calls.push(`all ${event}`))
+  listeners.add('log', ({ event }) => calls.push(`log ${event}`))
+  listeners.add('lo', ({ event }) => calls.push(`lo ${event}`))
   listeners.call(packet('log'), fail)
   listeners.call(packet('other'), fail)
   t.strictSame(calls, ['all log', 'log log', 'all other'])
@@ -30,7 +30,7 @@ t.test('a once listener is called once, even if it causes the same event', async
       calls++
       listeners.call(packet('log'), fail)
     },
-    true,
+    { once: true },
   )
   listeners.call(packet('log'), fail)
   t.equal(calls, 1)
@@ -41,7 +41,7 @@ t.test('remove affects only that listener, and ignores unknown ones', async (t) 
   const listeners = new Listeners()
   const calls: number[] = []
   const [first, second, third] = [1, 2, 3].map((n) => () => calls.push(n))
-  for (const listener of [first, second, third]) listeners.add('log', listener!, false)
+  for (const listener of [first, second, third]) listeners.add('log', listener!)
   listeners.remove('log', second!)
   listeners.remove('log', second!)
   listeners.remove('lo.*', first!)
@@ -58,17 +58,17 @@ t.test('an exception in a listener does not affect others', async (t) => {
     () => {
       throw new Error('thrown')
     },
-    false,
+    { once: false },
   )
   listeners.add(
     'log',
     async () => {
       throw new Error('rejected')
     },
-    false,
+    { once: false },
   )
   let called = false
-  listeners.add('log', () => (called = true), false)
+  listeners.add('log', () => (called = true))
   listeners.call(packet('log'), (error) => failed.push(error))
   await new Promise((resolve) => setImmediate(resolve))
   t.ok(called)
@@ -84,7 +84,7 @@ t.test('invalid patterns and listeners are refused', async (t) => {
 t.test('more event names than the cache holds are still matched', async (t) => {
   const listeners = new Listeners()
   let calls = 0
-  listeners.add('e[0-9]+', () => calls++, false)
+  listeners.add('e[0-9]+', () => calls++)
   for (let i = 0; i < 5_000; i++) listeners.call(packet(`e${i % 2_500}`), fail)
   t.equal(calls, 5_000)
 })
@@ -94,7 +94,7 @@ t.test('a RegExp matches as its test does, every time, and an equal one removes 
   const heard: string[] = []
   const listener = ({ event }: { event: string }): unknown => heard.push(event)
   const call = (event: string): void => listeners.call({ channel: 'A', broadcast: false, event, data: 1 }, t.error)
-  listeners.add(/log(?!in)/gi, listener, false)
+  listeners.add(/log(?!in)/gi, listener)
   for (const event of ['log', 'LOG:a', 'syslog', 'login', 'other']) call(event)
   listeners.remove('/log(?!in)/gi', listener)
   call('log')

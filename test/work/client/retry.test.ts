@@ -58,14 +58,14 @@ t.test('the budget allows retries for a fifth of the calls, and none while most 
   let retries = 0
   for (let i = 0; i < 1_000; i++) {
     budget.callMade()
-    budget.answered(false)
+    budget.answered('other')
     if (budget.spend()) retries++
   }
   t.ok(retries >= 195 && retries <= 200, String(retries))
   for (let i = 0; i < 1_000; i++) budget.callMade()
-  for (let i = 0; i < 60; i++) budget.answered(true)
+  for (let i = 0; i < 60; i++) budget.answered('busy')
   t.notOk(budget.spend(), 'most workers are busy')
-  for (let i = 0; i < 60; i++) budget.answered(false)
+  for (let i = 0; i < 60; i++) budget.answered('other')
   t.ok(budget.spend())
 })
 
