@@ -76,9 +76,9 @@ t.test('an exception in a listener does not affect others', async (t) => {
 })
 
 t.test('invalid patterns and listeners are refused', async (t) => {
-  t.throws(() => new Listeners().add('(', () => 1, false), { code: 'ERR_KEY' })
+  t.throws(() => new Listeners().add('(', () => 1), { code: 'ERR_KEY' })
   const message = 'listener must be a function, got 7'
-  t.throws(() => new Listeners().add('log', 7 as never, false), { code: 'ERR_OPTION', message })
+  t.throws(() => new Listeners().add('log', 7 as never), { code: 'ERR_OPTION', message })
 })
 
 t.test('more event names than the cache holds are still matched', async (t) => {

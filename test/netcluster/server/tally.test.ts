@@ -9,7 +9,7 @@ const options = { skip: process.platform === 'win32' && 'Windows has no tally' }
 t.test('the last count can be taken once, without a close', options, async (t) => {
   const folder = await socketFolder(t)
   const written = new Tally(folder, 'a')
-  t.teardown(() => written.close(true))
+  t.teardown(() => written.close({ isNeeded: true }))
   for (const count of [1, 2 ** 40]) written.write(count)
   t.strictSame([new Tally(folder, 'a').take(), new Tally(folder, 'a').take()], [2 ** 40, 0])
 })
