@@ -1,6 +1,6 @@
 /**
- * Reads the sources and checks what neither compiler nor linter sees: which way imports point, what the rings may
- * touch, files nobody reaches. Every rule comes with samples that it must catch, so none can pass by being blind.
+ * Reads the sources and checks what neither compiler nor linter sees: which way imports point, what each layer may
+ * use, and unused files. Every rule comes with samples that it must catch, so none can pass by being blind.
  */
 import { readFileSync, readdirSync } from 'node:fs'
 import { join, posix } from 'node:path'
@@ -36,7 +36,7 @@ const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as
 const declared = new Set([...Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }), ...bundled])
 
 /** What users import: the sources behind the package's `exports`. */
-const doors = Object.values(manifest.exports).flatMap((target) =>
+const entryPoints = Object.values(manifest.exports).flatMap((target) =>
   typeof target === 'string' ? [] : sourceOf(target.default),
 )
 
@@ -103,7 +103,7 @@ const machine = new Set([
   'globalThis',
 ])
 
-/** Of these, what the work layer may use: they neither tell the time nor throw dice. */
+/** Of these, what the work layer may use: they yield neither the time nor random numbers. */
 const harmlessAtWork = new Set(['Promise', 'Buffer'])
 
 /** The columns, and files whose typed arrays have an index that is constant, or masked or clamped by their length. */
@@ -186,7 +186,7 @@ const rules: readonly Rule[] = [
     ],
   },
   {
-    name: 'the gossip ring knows no clock, no dice and no machine',
+    name: 'the gossip layer uses no clock, no random numbers and nothing of Node.js',
     complaints: ({ path, text }) =>
       /^lib\/(gossip\/|common\/(pure\/|errors\.ts))/.test(path)
         ? [...machineUses(path, text), ...imports(text).filter((name) => !name.startsWith('.'))]
@@ -200,7 +200,7 @@ const rules: readonly Rule[] = [
     ],
   },
   {
-    name: 'the work layer takes time and dice from its peer',
+    name: 'the work layer takes time and random numbers from its peer',
     complaints: ({ path, text }) =>
       /^lib\/(work|entities)\//.test(path) ? machineUses(path, text).filter((name) => !harmlessAtWork.has(name)) : [],
     caught: [
@@ -241,8 +241,9 @@ const rules: readonly Rule[] = [
     ],
   },
   {
-    name: 'an index.ts is a public door',
-    complaints: ({ path }) => (posix.basename(path) === 'index.ts' && !doors.includes(path) ? ['is no door'] : []),
+    name: 'an index.ts is a public entry point',
+    complaints: ({ path }) =>
+      posix.basename(path) === 'index.ts' && !entryPoints.includes(path) ? ['is no entry point'] : [],
     caught: [{ path: 'lib/net/index.ts', text: '' }],
   },
   {
@@ -302,7 +303,7 @@ for (const { name, complaints, caught } of rules) {
 
 t.test('every file of lib and simulation is used by an entry point or a program', async (t) => {
   const examples = [...paths].filter((path) => path.startsWith('simulation/examples/'))
-  t.strictSame(unreached(sources, [...doors, ...programs, ...pages, ...examples]), [])
+  t.strictSame(unreached(sources, [...entryPoints, ...programs, ...pages, ...examples]), [])
   const planted = [
     { path: 'lib/a.ts', text: `import './b.js'` },
     { path: 'lib/b.ts', text: 'fork(new URL(`../simulation/c${extname(import.meta.url)}`, import.meta.url))' },
@@ -323,7 +324,7 @@ t.test('no imports form a circle, not even those of types', async (t) => {
 })
 
 t.test('every entry point and program exists', async (t) => {
-  for (const path of [...doors, ...programs]) t.ok(paths.has(path), path)
+  for (const path of [...entryPoints, ...programs]) t.ok(paths.has(path), path)
 })
 
 /** The .ts and .tsx files of a folder, without what was installed or built there. */

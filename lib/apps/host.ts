@@ -198,7 +198,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     this.#graceMs = namedGrace({ grace }) ?? timeoutMsDefault
     this.#work = new Dispatcher(peer)
     const { lifecycle } = partsOf(this.#work)
-    lifecycle.hasUsersWithdrawals = false
+    lifecycle.isOwnedByUser = false
     this.#ownStop = new OwnStop(this.#port, {
       hasWork: () => lifecycle.hasWork,
       retire: () => lifecycle.retire(),

@@ -29,7 +29,7 @@ export class Rest {
     if (memberList.liveCount === 0 || memberList.hasRecentChanges) return
     if (!liveness.isCalm || !requests.isIdle || !broadcast.isIdle) return
     this.#wakeAfter = wake
-    // The other two have no wake-up of their own.
+    // Exchanges and dials of former members set no timer, so they must end the rest.
     this.#until = Math.min(wake, antiEntropy.nextExchange, former.nextDial)
   }
 

@@ -51,7 +51,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   readonly #tracked: Tracked
   /** Entries whose stay is over are hidden, until they are removed and reported. */
   readonly #listed = new Map<string, Map<PresenceEntry<M>, Stay>>()
-  /** The number of visible names. It holds until the next stay ends, which hides many names at once. */
+  /** The number of visible names. It is counted again after a {@link Stay} has ended, which hides many names. */
   #size = 0
   #countedAtStay = -1
 

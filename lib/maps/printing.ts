@@ -15,7 +15,7 @@ export type Printed = { readonly kind: string; readonly name: string } & (
 /**
  * Makes the objects of a class print their content.
  *
- * @param printed returns undefined for a proxy or an heir, which has no private fields and prints as any object
+ * @param printed returns undefined for a proxy or a derived object, which lacks the private fields and prints as usual
  */
 export function printAs(prototype: object, printed: (object: object) => Printed | undefined): void {
   function value(this: object, depth: number | null, options: InspectOptions): unknown {

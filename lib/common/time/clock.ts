@@ -86,7 +86,7 @@ export function hasFakeTimers(clock: Clock): boolean {
   return clock === systemClock && setTimeout !== realTimeout && !setsRealTimers()
 }
 
-/** Tells the wrapper of a tracing agent from a fake. False on a runtime that does not list its timers. */
+/** True if a tracing agent wraps `setTimeout`. False for fake timers, and if the runtime does not list timers. */
 function setsRealTimers(): boolean {
   const before = countRealTimers()
   const timer = setTimeout(() => undefined, 1)

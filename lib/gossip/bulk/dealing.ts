@@ -34,7 +34,7 @@ export interface Wanted {
   until: number
   /** Highest version that was offered with many records of tables; 0: none. */
   recordsUntil: number
-  /** Whether a source holds its owner for stopped, so that it grows no more. */
+  /** Whether a source reports the log's owner as stopped, so that the log grows no more. */
   hasEnded: boolean
   isAsked: boolean
   /** The source of the latest entries. */

@@ -1,6 +1,6 @@
 /** Calls wait behind all that a connection holds, so a window should pass the link in about this time. */
 const windowMs = 500
-/** The link idles for a round trip after each window. So a distant source's lasts this many, up to `stretchMax`. */
+/** The link idles for a round trip after each window, so a window is stretched to last this many round trips. */
 const roundTrips = 10
 const stretchMax = 4
 /** A burst can pass a narrow link at once, so one measurement is trusted only this far. */
@@ -52,7 +52,7 @@ export class PullWindow {
     else this.#timedBytes += bytes
   }
 
-  /** The answer is complete. A short and quick one says nothing. */
+  /** The answer is complete. If it was small and quick, it does not show the speed of the link. */
   close(now: number): void {
     const [bytes, tookMs] = [this.#timedBytes, Math.max(1, now - (this.#beganAt ?? now))]
     const isSlow = tookMs > windowMs

@@ -93,7 +93,7 @@ export class Ring {
     return arcs
   }
 
-  /** Cuts members out of an arc, so that no relay sends to them. The rest after each gets a head of its own. */
+  /** Cuts members out of an arc, so that no relay sends to them. Returns the arcs between them. */
   without(arc: Arc, excluded: ReadonlySet<Member>, reachable: (member: Member) => boolean): Arc[] {
     const { head, until } = arc
     const distance = (place: number): number => (place - this.#place(head)) >>> 0
