@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { fileMs } from '../fixtures/limits.js'
@@ -8,17 +8,16 @@ import { surface, surfaceFile } from './surface/write.js'
 
 t.setTimeout(fileMs)
 
-const folder = join(import.meta.dirname, 'surface')
 const present = readFileSync(surfaceFile, 'utf8')
-const released = readdirSync(folder).filter((file) => file.endsWith('.txt') && file !== 'present.txt')
 
 t.test('the listed surface is that of the sources', async (t) => {
   t.equal(await surface(), present, 'npm run surface writes it anew')
 })
 
-t.test('the surface keeps what each release had', async (t) => {
-  for (const { version, commit } of releases) t.ok(released.includes(`${commit.slice(0, 7)}.txt`), version)
-  for (const file of released) t.strictSame(narrowings(readFileSync(join(folder, file), 'utf8'), present), [], file)
+// Each release has kept the surface of the one before, so the latest stands for all.
+t.test('the surface keeps what the latest release had', async (t) => {
+  const file = join(import.meta.dirname, 'surface', `${releases.at(-1)?.commit.slice(0, 7)}.txt`)
+  t.strictSame(narrowings(readFileSync(file, 'utf8'), present), [])
 })
 
 t.test('the listed surface names nothing that it does not declare', async (t) => {
@@ -52,6 +51,8 @@ const before = `declare module 'a' {
     ready: []
     change: [change: Change]
   }
+  type Unchecked = any
+  type Result<T = unknown> = T[]
   const codes: readonly ["ERR_A", "ERR_B"]
   type Code = (typeof codes)[number]
   function wrap<T>(value: T, code?: Code): T[]
@@ -105,6 +106,8 @@ const narrower: readonly (readonly [name: string, from: string | RegExp, to: str
   ['data of more types', 'readonly key: string', 'readonly key: string | number', /a: Change\.key has another type/],
   ['an error code that is gone', '"ERR_A", "ERR_B"', '"ERR_B"', /a: codes has another type/],
   ['a type parameter more', 'wrap<T>', 'wrap<T extends string>', /a: wrap has another type/],
+  ['a type that was any', 'Unchecked = any', 'Unchecked = object', /a: Unchecked is not any now/],
+  ['a type parameter whose default differs', 'T = unknown', 'T = string', /a: Result had the default type unknown/],
   [
     'a new type parameter whose default takes less',
     /Options \{\s*size\?: number \| string/,

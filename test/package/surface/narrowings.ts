@@ -56,6 +56,10 @@ function compare(what: string, before: Declaration, now: Declaration, uses: Read
   if (now.parameters.length < before.parameters.length || required > before.parameters.length) {
     found.push(`${what} takes other type parameters`)
   }
+  for (const [i, parameter] of before.parameters.entries()) {
+    const [was, is] = [parameter, now.parameters[i]].map((each) => each?.default?.getText())
+    if (was !== undefined && was !== is) found.push(`${what} had the default type ${was}, and has ${is ?? 'none'}`)
+  }
   const parameters = listText(before.parameters)
   const added = listText(now.parameters.slice(before.parameters.length))
   const ask = (what: string, before: Shape, now: readonly Shape[], use: Use): void => {
@@ -87,6 +91,8 @@ function compare(what: string, before: Declaration, now: Declaration, uses: Read
     found.push(...differences.map((difference) => `${path} ${difference}`))
     for (const shape of member.shapes) {
       if (other.shapes.some(({ type }) => type === shape.type)) continue
+      // Each type is assignable to and from `any`, so the compiler would accept every change.
+      if (shape.type === 'any') found.push(`${path} is not any now`)
       const isSet = before.kind === 'class' && !member.isReadonly
       for (const use of isSet ? (['given', 'taken'] as const) : uses) ask(path, shape, other.shapes, use)
     }
