@@ -11,7 +11,7 @@ export interface FailureFacts {
 const transient = new WeakSet<object>()
 
 export function factsOf(error: unknown): FailureFacts {
-  if (!isFailure(error)) return { isUnsent: false, isTransient: false }
+  if (!isEngineFailure(error)) return { isUnsent: false, isTransient: false }
   return { isUnsent: Reflect.get(error, 'maybeExecuted') === false, isTransient: transient.has(error) }
 }
 
@@ -19,7 +19,7 @@ export function factsOf(error: unknown): FailureFacts {
 export function withFacts<Thrown>(error: Thrown, changes: Partial<FailureFacts>): Thrown | TelepathineError {
   const old = factsOf(error)
   const { isUnsent, isTransient } = { ...old, ...changes }
-  if (!isFailure(error) || (isUnsent === old.isUnsent && isTransient === old.isTransient)) return error
+  if (!isEngineFailure(error) || (isUnsent === old.isUnsent && isTransient === old.isTransient)) return error
   const copy = new TelepathineError('ERR_QUEUE', error.message, 'cause' in error ? { cause: error.cause } : undefined)
   if (isTransient) transient.add(copy)
   return isUnsent ? Object.assign(copy, { maybeExecuted: false }) : copy
@@ -44,6 +44,6 @@ export async function asRead<T>(read: () => Promise<T>): Promise<T> {
   }
 }
 
-function isFailure(error: unknown): error is TelepathineError {
+export function isEngineFailure(error: unknown): error is TelepathineError {
   return error instanceof TelepathineError && error.code === 'ERR_QUEUE'
 }

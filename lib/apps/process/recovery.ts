@@ -1,4 +1,5 @@
 import { TelepathineError } from '../../common/errors.js'
+import { dropOldest } from '../../common/pure/bounded.js'
 import { type AppRunner, type Crash, ProcessLost, Uncaught } from './runner.js'
 import type { TaskOptions } from '../tasks.js'
 
@@ -141,9 +142,7 @@ export class Recovery {
       crash,
       isCause: isCause || before?.isCause === true,
     })
-    if (this.#histories.size <= historiesMax) return
-    const [oldest = ''] = this.#histories.keys()
-    this.#histories.delete(oldest)
+    dropOldest(this.#histories, historiesMax)
   }
 }
 

@@ -1,5 +1,4 @@
-import type { PeerRow, QueueRow } from '../../http/live/protocol.js'
-import { sampleFields } from '../../http/live/protocol.js'
+import { type PeerRow, type QueueRow, sampleFields } from '../../http/live/protocol.js'
 import { Lag, Traffic } from '../parts/charts.js'
 import { diagnosisOf } from '../data/diagnosis.js'
 import { Disputes } from './disputes.js'

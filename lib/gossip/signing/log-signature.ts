@@ -1,7 +1,6 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { Malformed, noBytes, Reader, Writer } from '../wire/bytes.js'
-import { Kind, kindMax, reservedLength, timedFlag } from '../state/entry.js'
-import type { Entry } from '../state/entry.js'
+import { type Entry, Kind, kindMax, reservedLength, timedFlag } from '../state/entry.js'
 import { areEqual, AuditPaths, leafMark, MerkleTree } from './merkle.js'
 import { certificateBytesMax, hashBytes, saltBytes, signatureBytesMax } from './signature-provider.js'
 import type { SignatureProvider, Signer, Verifier } from './signature-provider.js'

@@ -58,7 +58,7 @@ export class ItemTable {
 
   /** When the next item expires; Infinity if none does. */
   firstExpiry(): number {
-    const [, expiresAt = Infinity] = this.#table.firstKey(['lapse']) ?? []
+    const [, expiresAt = Infinity] = this.#table.all(['lapse'], 1)[0]?.key ?? []
     return expiresAt
   }
 

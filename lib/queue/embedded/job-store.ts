@@ -177,7 +177,7 @@ export class EmbeddedJobStore {
 
   /** When the next delay ends; Infinity if no job is delayed. */
   nextDue(): number {
-    const [, due = Infinity] = this.#table.firstKey(['later']) ?? []
+    const [, due = Infinity] = this.#table.all(['later'], 1)[0]?.key ?? []
     return due
   }
 

@@ -169,10 +169,6 @@ export class TypedTable {
     return row
   }
 
-  firstKey<K extends Kind>(prefix: Prefix<K>): Key<K> | undefined {
-    return this.all(prefix, 1)[0]?.key
-  }
-
   /** The entries below a prefix. They are read at once, so the caller may change them. */
   all<K extends Kind>(prefix: Prefix<K>, limit?: number): TableEntry<K>[] {
     return [...this.scan(prefix, prefix, limit)]

@@ -3,7 +3,7 @@ import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { EngineRecord, NewJob, RecordChanges } from '../engine.js'
 import { afterOf, type Messages } from './messages.js'
-import { decodeName, encodeName, type Streams } from './streams.js'
+import { encodeName, nameIn, type Streams } from './streams.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -146,7 +146,7 @@ export class StreamRecords {
         subjects.slice(at, at + readsMax).map(async (subject) => {
           const { data, last } = await this.#messages.current('schedules', subject)
           if (data === undefined) return
-          records.push({ name: nameOf(subject), seq: last, message: decodeMessage(data), seenAt: performance.now() })
+          records.push({ name: nameIn(subject), seq: last, message: decodeMessage(data), seenAt: performance.now() })
         }),
       )
     }
@@ -159,7 +159,7 @@ export class StreamRecords {
       const next = await this.#messages.next('schedules', subjects, this.#seq + 1)
       if (next === undefined) return
       this.#seq = next.seq
-      const name = nameOf(next.subject)
+      const name = nameIn(next.subject)
       const known = this.#known.get(name)
       if (known !== undefined && known.seq >= next.seq) continue
       const counts = known === undefined || !this.#messages.isReplicated || afterOf(next.header) === known.seq
@@ -238,10 +238,6 @@ function recordOf({ name, seq, message }: KnownRecord): EngineRecord | undefined
   if (message.version !== version || message.bytes === null) return undefined
   // not `Buffer.from`, whose pool would be copied to the peer's thread
   return { name, revision: seq, bytes: new Uint8Array(Buffer.from(message.bytes, 'base64')) }
-}
-
-function nameOf(subject: string): string {
-  return decodeName(subject.split('.').at(-1) as string)
 }
 
 function newId(): string {

@@ -341,6 +341,11 @@ export function encodeName(name: string): string {
   return Buffer.from(name).toString('base64url')
 }
 
+/** The name that a subject ends with. */
+export function nameIn(subject: string): string {
+  return decodeName(subject.split('.').at(-1) as string)
+}
+
 export function decodeName(token: string): string {
   return Buffer.from(token, 'base64url').toString()
 }

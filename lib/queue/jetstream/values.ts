@@ -6,7 +6,7 @@ import { ServerCode } from './codes.js'
 import { afterOf, type CurrentMessage, type Messages } from './messages.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 import { inBatches, requestsMax } from './requests.js'
-import { decodeName, encodeName, type Streams } from './streams.js'
+import { encodeName, nameIn, type Streams } from './streams.js'
 
 /** A message has one byte for the version, one that is 1 for a removal, a random id, and then the value. */
 const version = 1
@@ -40,7 +40,7 @@ export class StreamValues implements EngineValues {
       const values = new Map<string, EngineValue>()
       await inBatches(await this.#messages.subjects('values', this.#subject(group, '*')), async (subject) => {
         const value = valueOf(await this.#current(subject))
-        if (value !== undefined) values.set(keyOf(subject), value)
+        if (value !== undefined) values.set(nameIn(subject), value)
       })
       return values
     })
@@ -59,7 +59,7 @@ export class StreamValues implements EngineValues {
       for (let at = 0; at < subjects.length && keys.length < limit; at += requestsMax) {
         const batch = subjects.slice(at, at + requestsMax)
         const values = await Promise.all(batch.map(async (subject) => valueOf(await this.#current(subject))))
-        keys.push(...batch.filter((_, i) => values[i] !== undefined).map(keyOf))
+        keys.push(...batch.filter((_, i) => values[i] !== undefined).map(nameIn))
       }
       return keys.slice(0, limit)
     })
@@ -120,10 +120,6 @@ export class StreamValues implements EngineValues {
   #subject(group: string, token: string): string {
     return this.#messages.subject('value', encodeName(group), token)
   }
-}
-
-function keyOf(subject: string): string {
-  return decodeName(subject.split('.').at(-1) as string)
 }
 
 function messageOf(bytes: Uint8Array | undefined): Buffer {

@@ -1,4 +1,5 @@
 import type { Adapter, Session } from 'socket.io-adapter'
+import { sleep } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import { answerMs, type RecoveryChannel } from './channel.js'
 import type { Positions } from './positions.js'
@@ -100,7 +101,7 @@ export class Recovery {
   async restore(pid: string, offset: string): Promise<Session | undefined> {
     if (pid.length > pidLengthMax || !isOffset(offset) || this.#channel.hasLeft) return undefined
     let misses = 0
-    for (let end = this.#clock.now() + answerMs; this.#clock.now() < end; await this.#pause()) {
+    for (let end = this.#clock.now() + answerMs; this.#clock.now() < end; await sleep(this.#clock, retryMs)) {
       // A server that closes is about to end the connection. The client then tries another with its session intact.
       const survey = this.#isLeaving ? undefined : await this.#surveyor.survey(pid)
       if (survey === undefined || this.#isLeaving) continue
@@ -200,7 +201,7 @@ export class Recovery {
         if (answer?.body === undefined) refusing.add(successor)
         if (answer?.body !== false) continue
       }
-      await this.#pause()
+      await sleep(this.#clock, retryMs)
     }
   }
 
@@ -217,9 +218,5 @@ export class Recovery {
       survey,
     )
     return true
-  }
-
-  #pause(): Promise<void> {
-    return new Promise((resolve) => this.#clock.after(retryMs, resolve))
   }
 }

@@ -2,6 +2,7 @@ import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Engine } from '../../queue/engine.js'
+import { isEngineFailure } from '../../queue/failures.js'
 import { ownBytes } from '../../common/codec/values.js'
 import { CallError } from '../errors.js'
 import { decodeOutcome, decodeStoredValue, inlineBytesMax, jobError, type StoredValue } from './job.js'
@@ -136,8 +137,4 @@ export class JobStore {
     const { result } = outcome
     return decodeStoredValue(result, result.blob === undefined ? undefined : await this.blob(result))
   }
-}
-
-export function isEngineFailure(error: unknown): error is TelepathineError {
-  return error instanceof TelepathineError && error.code === 'ERR_QUEUE'
 }
