@@ -1,9 +1,9 @@
 /**
  * A soak test: five processes run keys, maps, counters, events, calls and jobs, and a model checks all results. The
  * first process lives for the whole run, and its memory is reported. The others are restarted and killed. A difference
- * gives exit code 1. bench/PROFILES.md says what a kill may lose.
+ * gives exit code 1. bench/PROFILES.md says what a kill may lose. With `--guests`, the cluster of `guests.ts` runs too.
  *
- *     node --import tsx bench/endurance/main.ts [--minutes 40] [--seed 1] [--snapshots <folder for the heaps>]
+ *     node --import tsx bench/endurance/main.ts [--minutes 40] [--seed 1] [--guests 0] [--snapshots <folder>]
  */
 import { mkdirSync, openSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -15,6 +15,7 @@ import { scratchFolder } from '../lib/folders.js'
 import { freePorts } from '../lib/peers.js'
 import { log } from '../lib/report.js'
 import { now, sleep } from '../lib/time.js'
+import { hostGuests } from './guests.js'
 import { MessageModel, type Incarnation } from './messages.js'
 import type { Observation, Operation, View } from './operations.js'
 import { TableModel } from './tables.js'
@@ -26,10 +27,12 @@ interface Member extends Incarnation {
 }
 
 const text = { type: 'string' } as const
-const { values: args } = parseArgs({ options: { minutes: text, seed: text, snapshots: text } })
-const [minutes, seed] = [Number(args.minutes ?? 40), Number(args.seed ?? 1)]
+const { values: args } = parseArgs({ options: { minutes: text, seed: text, guests: text, snapshots: text } })
+const [minutes, seed, guests] = [Number(args.minutes ?? 40), Number(args.seed ?? 1), Number(args.guests ?? 0)]
 if (!(minutes > 0)) throw new Error(`--minutes must be a positive number, got ${args.minutes}`)
 if (!Number.isSafeInteger(seed)) throw new Error(`--seed must be an integer, got ${args.seed}`)
+if (!Number.isSafeInteger(guests) || guests < 0)
+  throw new Error(`--guests must be an integer from 0, got ${args.guests}`)
 if (args.snapshots !== undefined) mkdirSync(args.snapshots, { recursive: true })
 
 const [stepsPerRound, stepMs] = [8, 125]
@@ -201,6 +204,7 @@ live.push(first)
 while (live.length < 5) live.push(await start(undefined, [first.name], []))
 log(`seed ${seed}, ${minutes} minutes, Node.js ${process.version}`)
 await look(0)
+const hosting = guests > 0 ? hostGuests(guests, minutes * 60_000) : undefined
 const begun = now()
 let ended: Member | undefined
 for (let i = 1; i <= looks && goesOn(); i++) {
@@ -216,5 +220,6 @@ for (let i = 1; i <= looks && goesOn(); i++) {
     await settle(activeTables(round))
   }
 }
+if (hosting !== undefined && goesOn()) console.log(JSON.stringify(await hosting))
 console.log(JSON.stringify({ ...counts, ...messages.counts, 'slowest check, ms': Math.round(slowestMs), differences }))
 process.exit(differences === 0 ? 0 : 1)

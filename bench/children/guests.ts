@@ -1,4 +1,4 @@
-/** A peer that stays for the whole soak, or the process in which the others come and go. */
+/** A process of `endurance/guests.ts`: the peer that stays, or the guests that come and go. */
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
@@ -64,6 +64,6 @@ const commands = {
 }
 
 /** Commands for the parent process. */
-export type SoakCommands = typeof commands
+export type GuestCommands = typeof commands
 
 serve(commands)
