@@ -13,7 +13,10 @@ import { subpaths } from './subpaths.js'
 const folder = 'docs/api'
 const { check } = parseArgs({ options: { check: { type: 'boolean' } } }).values
 
-const app = await Application.bootstrapWithPlugins({ entryPoints: subpaths.map(({ source }) => source) })
+const app = await Application.bootstrapWithPlugins({
+  options: 'build/typedoc.json',
+  entryPoints: subpaths.map(({ source }) => source),
+})
 layOutPages(app)
 const project = await app.convert()
 if (project !== undefined) {

@@ -67,6 +67,7 @@ class SiteTheme extends DefaultTheme {
 }
 
 const app = await Application.bootstrapWithPlugins({
+  options: 'build/typedoc.json',
   entryPoints: subpaths.map(({ source }) => source),
   name: 'telepathine',
   theme: 'site',

@@ -1,4 +1,4 @@
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import ts from 'typescript'
 import { Defaults } from './defaults.js'
 
@@ -51,9 +51,9 @@ export function moduleText(name: string, lines: readonly string[]): string {
 
 /** Compiles the sources to declaration files in memory, and these to a program of their own. */
 function compile(root: string, paths: readonly string[]) {
-  const file = join(root, 'tsconfig.build.json')
+  const file = join(root, 'build/tsconfig.build.json')
   const { config } = ts.readConfigFile(file, (path) => ts.sys.readFile(path)) as { config: object }
-  const { options } = ts.parseJsonConfigFileContent(config, ts.sys, root)
+  const { options } = ts.parseJsonConfigFileContent(config, ts.sys, dirname(file))
   const outDir = join(root, 'declarations')
   const outputOf = (path: string): string => join(outDir, path.replace(/\.ts$/, '.d.ts'))
   const sources = ts.createProgram(
