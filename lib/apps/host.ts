@@ -2,7 +2,6 @@ import { EventEmitter } from 'node:events'
 import { join, resolve } from 'node:path'
 import { outsideRequest } from '../common/async/context.js'
 import { afterLong } from '../common/time/clock.js'
-import type { AppChild } from './process/child.js'
 import { every } from '../common/async/timers.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../common/errors.js'
@@ -19,7 +18,7 @@ import { Dispatcher, type WithdrawOptions } from '../work/index.js'
 import { partsOf } from '../work/dispatcher.js'
 import { namedGrace, timeoutMsDefault } from '../work/options.js'
 import { Catalog, ranKey, storedKey, type Survey } from './bundle/catalog.js'
-import { findShim } from './process/child.js'
+import { type AppChild, findShim } from './process/child.js'
 import { appFamilies } from './metrics.js'
 import { type Manifest, type SignedManifest, ManifestVerifier } from './bundle/manifest.js'
 import { News } from './process/news.js'
@@ -198,7 +197,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     this.#graceMs = namedGrace({ grace }) ?? timeoutMsDefault
     this.#work = new Dispatcher(peer)
     const { lifecycle } = partsOf(this.#work)
-    lifecycle.hasUsersWithdrawals = false
+    lifecycle.isOwnedByUser = false
     this.#ownStop = new OwnStop(this.#port, {
       hasWork: () => lifecycle.hasWork,
       retire: () => lifecycle.retire(),
@@ -323,7 +322,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     const order = { run: true, peers, hash, version: hash === undefined ? undefined : version }
     const isPending = before?.replacesWorker === true && !this.#isProven(app, before)
     const replacesWorker = before?.run === true && (isPending || this.#work.workers(serviceOf(app)).length > 0)
-    return this.#order(app, { ...order, ...(replacesWorker && { replacesWorker }) }, given === undefined)
+    return this.#order(app, { ...order, ...(replacesWorker && { replacesWorker }) }, { inherits: given === undefined })
   }
 
   /**
@@ -332,8 +331,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
    * @throws TelepathineError `ERR_KEY`
    */
   halt(app: string): string {
-    const before = this.#wantOf(checkAppName(app))
-    return this.#order(app, { run: false, peers: undefined, hash: before?.hash, version: before?.version }, true)
+    const { hash, version } = this.#wantOf(checkAppName(app)) ?? {}
+    return this.#order(app, { run: false, peers: undefined, hash, version }, { inherits: true })
   }
 
   /**
@@ -387,8 +386,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     if (receiver.bytes > 0 || !(await this.#store.has(manifest.sha256))) await receiver.finish()
   }
 
-  /** @param inherits whether the order has the version of the one before */
-  #order(app: string, order: Omit<Want, 'order' | 'at'>, inherits: boolean): string {
+  /** With `inherits`, the order has the version of the one before */
+  #order(app: string, order: Omit<Want, 'order' | 'at'>, { inherits }: { inherits: boolean }): string {
     const before = this.#wantOf(app)
     const want = { ...order, ...newOrder(before, this.#port.clock.wall()) }
     if (!this.#orders.take(app, want)) throw new TelepathineError('ERR_OVERLOAD', 'the cluster has too many apps')
@@ -519,8 +518,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     if (!slot && !isChosen && !isHeld) return
     if (!slot) this.#slots.set(app, (slot = new Slot(app, want, this.#owner)))
     const inUse = (): number => [...this.#slots.values()].filter(({ isInUse }) => isInUse).length
-    if (!isChosen || slot.isInUse || inUse() < this.#maxApps) slot.follow(want, isChosen)
-    else slot.follow(want, false, `this peer already runs ${this.#maxApps} apps, the limit of maxApps`)
+    if (!isChosen || slot.isInUse || inUse() < this.#maxApps) slot.follow(want, { isChosen })
+    else slot.follow(want, { obstacle: `this peer already runs ${this.#maxApps} apps, the limit of maxApps` })
   }
 
   #publishStanding(app: string, standing: Standing): void {
