@@ -111,7 +111,7 @@ const commands = {
   /** The entries of this peer's log and its bytes of gossip, both so far. */
   gossip(): { entries: number; bytes: number } {
     const { state } = portOf(peer)
-    const { news, repair, liveness } = state.stats.sent
+    const { news, repair, liveness } = state.view.stats.sent
     return { entries: state.detail(peer.name)?.maxVersion ?? NaN, bytes: news.bytes + repair.bytes + liveness.bytes }
   },
 

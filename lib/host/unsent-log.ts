@@ -36,14 +36,14 @@ export class UnsentLog {
   }
 
   /**
-   * The process exits: passes the rest of the own log to the system, and delivers no notice. One receiver is enough,
-   * as gossip goes on from there. Returns what is lost all the same.
+   * The process exits: passes the rest of the own log to the system, and delivers no notice. Returns what has
+   * reached no other peer.
    *
    * @param exiting the peers of this process. They read nothing any more.
    */
   flushAtExit(exiting: ReadonlySet<string>): 'events' | 'writes' | undefined {
     const { gossip, transport, clock, links } = this.#parts
-    if (transport.flushAtExit === undefined) return this.#markForExit()(false)
+    if (transport.flushAtExit === undefined) return this.#markForExit()()
     if (gossip.view.peers('live').every((peer) => exiting.has(peer))) return undefined
     for (const peer of exiting) links.drop(peer)
     const loss = this.#markForExit()
@@ -59,12 +59,12 @@ export class UnsentLog {
       return loss(sends.some(isTaken))
     }
     const isRead = plan.kind === 'awaited' && plan.readers.some((peer) => transport.backlog(peer) === 0)
-    return isRead ? undefined : (loss(false) ?? 'writes')
+    return isRead ? undefined : (loss() ?? 'writes')
   }
 
   /** Returns a function that says, after the transport's flush, what is lost. */
-  #markForExit(): (isLogSent: boolean) => 'events' | 'writes' | undefined {
+  #markForExit(): (isLogSent?: boolean) => 'events' | 'writes' | undefined {
     const [losesEvents, losesWrites] = [this.events.markForExit(), this.#writes.markForExit()]
-    return (isLogSent) => (losesEvents(isLogSent) ? 'events' : losesWrites(isLogSent) ? 'writes' : undefined)
+    return (isLogSent = false) => (losesEvents(isLogSent) ? 'events' : losesWrites(isLogSent) ? 'writes' : undefined)
   }
 }

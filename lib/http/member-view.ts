@@ -82,7 +82,7 @@ export class MemberView {
   /** This peer and all known peers, sorted by address and port. */
   all(): Member[] {
     const { name, state } = this.#port
-    const others = this.#port.state.allPeers().flatMap((peer) => {
+    const others = this.#port.state.view.peers('all').flatMap((peer) => {
       const { since = this.#startedAt, metadata } = this.#sightings.get(peer) ?? {}
       return this.#member(peer, since, metadata)
     })

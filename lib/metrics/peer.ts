@@ -13,14 +13,17 @@ export function peerFamilies(counters: Counters): Family[] {
 }
 
 function membership(counters: Counters, census: Counters['census']): Family[] {
+  const { view } = counters
   return [
     gauge('start_time_seconds', 'Start time of this peer since the epoch: its incarnation.', [], () =>
-      only(counters.incarnation / 1_000),
+      only(view.incarnation / 1_000),
     ),
     gauge('members', 'Known peers by state, this one included.', ['state'], () => each('state', census().members)),
     counter('member_changes_total', 'State changes of other peers.', ['change'], () => each('change', counters.peers)),
     gauge('phi_max', 'Highest suspicion level (phi) among the observed peers.', [], () => only(census().phiMax)),
-    counter('heartbeats_total', 'Heartbeat counter of this incarnation.', [], () => only(counters.heartbeats)),
+    counter('heartbeats_total', 'Heartbeat counter of this incarnation.', [], () =>
+      only(view.peer(view.name)?.beat ?? 0),
+    ),
   ]
 }
 
@@ -50,16 +53,18 @@ function state(counters: Counters, census: Counters['census']): Family[] {
 
 function updates(counters: Counters): Family[] {
   return [
-    gauge('pending_bytes', 'Bytes of own updates that wait to be sent.', [], () => only(counters.stats.pendingBytes)),
+    gauge('pending_bytes', 'Bytes of own updates that wait to be sent.', [], () =>
+      only(counters.view.stats.pendingBytes),
+    ),
     gauge('send_limit_bytes_per_second', 'Rate at which flow control lets this peer send its own updates.', [], () =>
-      only(counters.stats.bytesPerSecondMax),
+      only(counters.view.stats.bytesPerSecondMax),
     ),
     counter(
       'backpressure_total',
       'Calls of set and say that returned false (held) or threw ERR_OVERLOAD (refused).',
       ['outcome'],
       () => {
-        const { held, refused } = counters.stats
+        const { held, refused } = counters.view.stats
         return each('outcome', { held, refused })
       },
     ),
@@ -67,27 +72,27 @@ function updates(counters: Counters): Family[] {
       'lag_seconds',
       'Age of the oldest own update that another peer lacks, or of unanswered data; 0: none.',
       [],
-      () => only(counters.stats.lagMs / 1_000),
+      () => only(counters.view.stats.lagMs / 1_000),
     ),
     histogram('update_delay_seconds', 'Time from set at another peer until the value arrived here.', [], () =>
       only(counters.delays),
     ),
     gauge('differences', 'Signs of missing updates that are being repaired.', [], () =>
-      only(counters.stats.differences),
+      only(counters.view.stats.differences),
     ),
     counter('exchanges_total', 'Anti-entropy exchanges started: regular, or after a difference.', ['cause'], () => {
-      const { regular, pulled } = counters.stats.exchanges
+      const { regular, pulled } = counters.view.stats.exchanges
       return each('cause', { regular, difference: pulled })
     }),
     counter('exchanges_unanswered_total', 'Anti-entropy exchanges without an answer.', [], () =>
-      only(counters.stats.exchanges.unanswered),
+      only(counters.view.stats.exchanges.unanswered),
     ),
   ]
 }
 
 function network(counters: Counters): Family[] {
   const classes = (of: 'messages' | 'bytes', way: 'sent' | 'received') => () => {
-    const { news, repair, liveness } = counters.stats[way]
+    const { news, repair, liveness } = counters.view.stats[way]
     return each('class', { news: news[of], repair: repair[of], liveness: liveness[of], work: counters.frames[way][of] })
   }
   const protocols = (of: 'messages' | 'bytes', way: 'sent' | 'received') => () => {

@@ -1,6 +1,5 @@
 import type { RejectionCause } from '../common/pure/rejection-cause.js'
 import type { BorrowedBytes } from '../common/pure/borrowed.js'
-import type { GossipStats } from '../gossip/stats.js'
 import type { GossipView, MembershipMessage, PeerView } from '../gossip/views.js'
 import type { Clock } from '../common/time/clock.js'
 import { storedKey, userKey } from './names.js'
@@ -40,35 +39,22 @@ export const undecodable = Symbol('undecodable')
 
 /** What a peer knows of its cluster: peers, their keys and values, and what the protocol measures. */
 export class ClusterState {
+  readonly view: GossipView
+  /** The option `metadata` of this peer. */
+  readonly metadata: unknown
+  readonly refusals: SeedRefusals
   readonly #parts: StateParts
 
   constructor(parts: StateParts) {
+    this.view = parts.view
+    this.metadata = parts.metadata
+    this.refusals = parts.refusals
     this.#parts = parts
-  }
-
-  /** The option `metadata` of this peer. */
-  get metadata(): unknown {
-    return this.#parts.metadata
-  }
-
-  /** Counters and gauges of the protocol. */
-  get stats(): GossipStats {
-    return this.#parts.view.stats
-  }
-
-  /** Settings of the protocol. */
-  get config(): GossipView['config'] {
-    return this.#parts.view.config
-  }
-
-  /** The other known peers, live and dead. */
-  allPeers(): string[] {
-    return this.#parts.view.peers('all')
   }
 
   /** State and incarnation of a peer, this one included; undefined for an unknown one. */
   standing(peer: string): Standing | undefined {
-    return this.#parts.view.peer(peer)
+    return this.view.peer(peer)
   }
 
   /** Like `standing`, with all measurements of the protocol. */
@@ -88,11 +74,6 @@ export class ClusterState {
   /** Seeds, without this peer's own address. */
   seeds(): readonly string[] {
     return this.#parts.seeds()
-  }
-
-  /** Seeds that refuse this peer. */
-  get refusals(): SeedRefusals {
-    return this.#parts.refusals
   }
 
   /** The keys of a peer. */

@@ -34,7 +34,7 @@ export function bootstrapMessage(newPeers: readonly BootstrapPeer[], config: Gos
   for (const member of [first, ...others]) {
     member.metadata = config.metadata
     member.capabilities = config.capabilities
-    sections.write(writer, member, 0, Infinity, true, 0)
+    sections.write(writer, member, 0, Infinity, 'atLeastOne', 0)
   }
   sections.end(writer)
   writer.varint(0)

@@ -49,7 +49,7 @@ function forged(sender: string, name: string, incarnation: number, certificates:
   writeHeader(writer, Message.delta, clusterTag(cluster), { name: sender, incarnation: 1, beat: 1 })
   for (let i = 0; i < 4; i++) writer.u8(0)
   const sections = new Sections(memberList, config, () => {})
-  sections.write(writer, self, 4, 10_000, true, 0)
+  sections.write(writer, self, 4, 10_000, 'atLeastOne', 0)
   sections.end(writer)
   writer.u8(0)
   return writer.take()

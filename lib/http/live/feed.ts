@@ -238,7 +238,7 @@ export class LiveFeed {
 
   #self(mayWrite: boolean): SelfInfo {
     const { port } = this.#parts
-    const { cluster, phiThreshold, heartbeatIntervalMs } = port.state.config
+    const { cluster, phiThreshold, heartbeatIntervalMs } = port.state.view.config
     return {
       name: port.name,
       cluster,

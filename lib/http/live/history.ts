@@ -62,7 +62,7 @@ export class History {
     const seconds = Math.max(1, now - this.#at) / 1_000
     const sent = this.#sent()
     const rates = sent.map((value, i) => Math.round((value - (this.#previous[i] ?? 0)) / seconds))
-    const states = [port.name, ...port.state.allPeers()].map((peer) => port.state.standing(peer)?.state)
+    const states = [port.name, ...port.state.view.peers('all')].map((peer) => port.state.standing(peer)?.state)
     const count = (state: string): number => states.filter((each) => each === state).length
     const delays = this.#delays.sort((a, b) => a - b)
     const sample = [
@@ -86,7 +86,7 @@ export class History {
 
   /** Total bytes sent by class, then the total number of messages. */
   #sent(): readonly number[] {
-    const { sent } = this.#parts.port.state.stats
+    const { sent } = this.#parts.port.state.view.stats
     const work = this.#parts.port.counters.frames.sent
     const bytes = classes.map((name) => sent[name].bytes)
     const messages = classes.reduce((sum, name) => sum + sent[name].messages, work.messages)

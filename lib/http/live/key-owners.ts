@@ -20,7 +20,7 @@ export class KeyOwners {
 
   /** In no particular order; see {@link compareOwners}. */
   *names(): Iterable<string> {
-    yield* [this.#port.name, ...this.#port.state.allPeers()]
+    yield* [this.#port.name, ...this.#port.state.view.peers('all')]
     const shared = this.#shared
     if (shared === undefined) return
     yield counters

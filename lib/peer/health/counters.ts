@@ -1,7 +1,7 @@
 import { Distribution } from '../../common/pure/distribution.js'
 import type { Notice } from '../../gossip/effects.js'
 import type { GossipView } from '../../gossip/views.js'
-import type { GossipCensus, GossipStats } from '../../gossip/stats.js'
+import type { GossipCensus } from '../../gossip/stats.js'
 import type { Clock } from '../../common/time/clock.js'
 import { userKey } from '../names.js'
 import type { Traffic, Transport } from '../../net/transport.js'
@@ -36,11 +36,13 @@ export class Counters {
    * before their peer was discovered: their age is not a delay.
    */
   readonly delays = new Distribution(delayBounds)
+  readonly view: GossipView
   readonly #parts: CountersParts
   /** When each peer was discovered, unix ms. Bounded by the peers known. */
   readonly #knownSince = new Map<string, number>()
 
   constructor(parts: CountersParts) {
+    this.view = parts.view
     this.#parts = parts
   }
 
@@ -59,28 +61,9 @@ export class Counters {
     }
   }
 
-  /** Own name. */
-  get name(): string {
-    return this.#parts.view.name
-  }
-
-  /** Number of this incarnation: as a rule unix ms of its start. */
-  get incarnation(): number {
-    return this.#parts.view.incarnation
-  }
-
-  /** Heartbeats of this incarnation, refutations included. */
-  get heartbeats(): number {
-    return this.#parts.view.peer(this.name)?.beat ?? 0
-  }
-
-  get stats(): GossipStats {
-    return this.#parts.view.stats
-  }
-
   /** Counts peers, keys and events; takes time with the number of peers. */
   census(): GossipCensus {
-    return this.#parts.view.census(this.#parts.clock.now())
+    return this.view.census(this.#parts.clock.now())
   }
 
   /** Network traffic of this incarnation. */
@@ -101,7 +84,7 @@ export class Counters {
 
   /** Messages, sections and entries whose kind only a later release knows. */
   get unknown(): number {
-    return this.stats.unknown + this.unknownFrames
+    return this.view.stats.unknown + this.unknownFrames
   }
 
   /** Rejected input by kind. */
