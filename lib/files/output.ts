@@ -297,7 +297,7 @@ export class FileOutput extends FileShare {
 
   /** Handles a key that was set or has vanished. */
   #changed(name: string, peer: string): void {
-    const incarnation = this.#port.state.standing(peer)?.incarnation
+    const incarnation = this.#port.state.view.peer(peer)?.incarnation
     if (this.remote(peer, name)) this.#incarnations.set(peer, incarnation)
     // keys also vanish when their peer restarts or is forgotten
     else if (incarnation !== undefined && incarnation === this.#incarnations.get(peer)) this.#deletedBy(name, peer)

@@ -3,7 +3,7 @@ import { parseAddress } from '../net/address/address.js'
 import { Diagnosis } from '../peer/diagnosis/diagnosis.js'
 import type { PeerPort } from '../peer/port.js'
 import type { Problem } from '../peer/health/problems.js'
-import type { Standing } from '../peer/state.js'
+import type { PeerView } from '../gossip/views.js'
 import { decodeValue } from '../common/codec/values.js'
 
 /** A peer, as the peer that serves HTTP sees it. */
@@ -12,7 +12,7 @@ export interface Member {
   readonly name: string
   readonly address: string
   readonly port: number
-  readonly state: Standing['state']
+  readonly state: PeerView['state']
   /** Whether it is the peer that answers. */
   readonly self: boolean
   readonly incarnation: number
@@ -92,7 +92,7 @@ export class MemberView {
 
   /** The seeds that are not known as peers. */
   unknownSeeds(): string[] {
-    return this.#port.state.seeds().filter((seed) => this.#port.state.standing(seed) === undefined)
+    return this.#port.state.seeds().filter((seed) => this.#port.state.view.peer(seed) === undefined)
   }
 
   /** When this peer discovered another one. Unix ms. */
@@ -109,7 +109,7 @@ export class MemberView {
   }
 
   #member(name: string, since: number, metadata: unknown, { self = false } = {}): Member[] {
-    const standing = this.#port.state.standing(name)
+    const standing = this.#port.state.view.peer(name)
     if (!standing) return []
     const { host: address, port } = parseAddress(name)
     const { state, incarnation } = standing

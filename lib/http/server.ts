@@ -133,7 +133,7 @@ export class HTTPServer implements HTTPService {
     if (target !== undefined) {
       return (
         this.#work.knows(service, target) ||
-        (hostedOn(port).expects(service) && port.state.standing(target) !== undefined)
+        (hostedOn(port).expects(service) && port.state.view.peer(target) !== undefined)
       )
     }
     return this.#work.workers(service).length === 0 && (hostedOn(port).expects(service) || this.#work.knows(service))

@@ -12,14 +12,13 @@ export function peerFamilies(counters: Counters): Family[] {
   return [...membership(counters, census), ...state(counters, census), ...updates(counters), ...network(counters)]
 }
 
-function membership(counters: Counters, census: Counters['census']): Family[] {
-  const { view } = counters
+function membership({ view, peers }: Counters, census: Counters['census']): Family[] {
   return [
     gauge('start_time_seconds', 'Start time of this peer since the epoch: its incarnation.', [], () =>
       only(view.incarnation / 1_000),
     ),
     gauge('members', 'Known peers by state, this one included.', ['state'], () => each('state', census().members)),
-    counter('member_changes_total', 'State changes of other peers.', ['change'], () => each('change', counters.peers)),
+    counter('member_changes_total', 'State changes of other peers.', ['change'], () => each('change', peers)),
     gauge('phi_max', 'Highest suspicion level (phi) among the observed peers.', [], () => only(census().phiMax)),
     counter('heartbeats_total', 'Heartbeat counter of this incarnation.', [], () =>
       only(view.peer(view.name)?.beat ?? 0),
@@ -51,20 +50,18 @@ function state(counters: Counters, census: Counters['census']): Family[] {
   ]
 }
 
-function updates(counters: Counters): Family[] {
+function updates({ view, delays }: Counters): Family[] {
   return [
-    gauge('pending_bytes', 'Bytes of own updates that wait to be sent.', [], () =>
-      only(counters.view.stats.pendingBytes),
-    ),
+    gauge('pending_bytes', 'Bytes of own updates that wait to be sent.', [], () => only(view.stats.pendingBytes)),
     gauge('send_limit_bytes_per_second', 'Rate at which flow control lets this peer send its own updates.', [], () =>
-      only(counters.view.stats.bytesPerSecondMax),
+      only(view.stats.bytesPerSecondMax),
     ),
     counter(
       'backpressure_total',
       'Calls of set and say that returned false (held) or threw ERR_OVERLOAD (refused).',
       ['outcome'],
       () => {
-        const { held, refused } = counters.view.stats
+        const { held, refused } = view.stats
         return each('outcome', { held, refused })
       },
     ),
@@ -72,20 +69,18 @@ function updates(counters: Counters): Family[] {
       'lag_seconds',
       'Age of the oldest own update that another peer lacks, or of unanswered data; 0: none.',
       [],
-      () => only(counters.view.stats.lagMs / 1_000),
+      () => only(view.stats.lagMs / 1_000),
     ),
     histogram('update_delay_seconds', 'Time from set at another peer until the value arrived here.', [], () =>
-      only(counters.delays),
+      only(delays),
     ),
-    gauge('differences', 'Signs of missing updates that are being repaired.', [], () =>
-      only(counters.view.stats.differences),
-    ),
+    gauge('differences', 'Signs of missing updates that are being repaired.', [], () => only(view.stats.differences)),
     counter('exchanges_total', 'Anti-entropy exchanges started: regular, or after a difference.', ['cause'], () => {
-      const { regular, pulled } = counters.view.stats.exchanges
+      const { regular, pulled } = view.stats.exchanges
       return each('cause', { regular, difference: pulled })
     }),
     counter('exchanges_unanswered_total', 'Anti-entropy exchanges without an answer.', [], () =>
-      only(counters.view.stats.exchanges.unanswered),
+      only(view.stats.exchanges.unanswered),
     ),
   ]
 }

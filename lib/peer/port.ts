@@ -435,9 +435,8 @@ export class PeerPort {
   }
 
   #known(): Notice[] {
-    return this.#parts.gossip.view
-      .peers('live')
-      .flatMap((peer) => [{ kind: 'peer:start', peer }, ...this.advertsOf(peer)])
+    const { view } = this.#parts.gossip
+    return view.peers('live').flatMap((peer) => [{ kind: 'peer:start', peer }, ...this.advertsOf(peer)])
   }
 }
 

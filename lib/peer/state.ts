@@ -18,9 +18,6 @@ export interface Held {
   readonly expiresAt: number | undefined
 }
 
-/** State and incarnation of a peer. */
-export type Standing = Pick<PeerView, 'state' | 'incarnation'>
-
 /** Sources of the state. */
 export interface StateParts {
   readonly view: GossipView
@@ -42,25 +39,21 @@ export class ClusterState {
   readonly view: GossipView
   /** The option `metadata` of this peer. */
   readonly metadata: unknown
+  readonly seeds: StateParts['seeds']
   readonly refusals: SeedRefusals
   readonly #parts: StateParts
 
   constructor(parts: StateParts) {
     this.view = parts.view
     this.metadata = parts.metadata
+    this.seeds = parts.seeds
     this.refusals = parts.refusals
     this.#parts = parts
   }
 
-  /** State and incarnation of a peer, this one included; undefined for an unknown one. */
-  standing(peer: string): Standing | undefined {
-    return this.view.peer(peer)
-  }
-
-  /** Like `standing`, with all measurements of the protocol. */
+  /** Like `view.peer`, with the measurements that take the time. */
   detail(peer: string): PeerView | undefined {
-    const { view, clock } = this.#parts
-    return view.peer(peer, clock.now())
+    return this.view.peer(peer, this.#parts.clock.now())
   }
 
   /** The latest suspicions and their refutations; `at` is unix time in milliseconds. */
@@ -69,11 +62,6 @@ export class ClusterState {
     const now = clock.now()
     const offset = clock.wall() - now
     return view.membershipMessages(now).map((message) => ({ ...message, at: Math.round(message.at + offset) }))
-  }
-
-  /** Seeds, without this peer's own address. */
-  seeds(): readonly string[] {
-    return this.#parts.seeds()
   }
 
   /** The keys of a peer. */

@@ -108,7 +108,7 @@ export class AdapterHub implements PeerObserver {
   get hasNewcomer(): boolean {
     const { name, at } = this.#newcomer
     const { isRunning, state } = this.#port
-    return isRunning && this.clock.now() - at < newcomerMs && state.standing(name)?.state === 'alive'
+    return isRunning && this.clock.now() - at < newcomerMs && state.view.peer(name)?.state === 'alive'
   }
 
   open(server: LocalServer): void {
@@ -325,7 +325,7 @@ export class AdapterHub implements PeerObserver {
     if (peer !== undefined) return peer
     peer = new RemotePeer(name, this.#port, this.#firstNumber, (message) => this.#receive(peer!, message))
     this.#remotes.set(name, peer)
-    const { incarnation = 0, state } = this.#port.state.standing(name) ?? {}
+    const { incarnation = 0, state } = this.#port.state.view.peer(name) ?? {}
     peer.incarnation = Math.max(incarnation, sender)
     peer.isAlive = state === 'alive' || state === 'suspect'
     peer.failedAt = this.#port.clock.now()
@@ -339,7 +339,7 @@ export class AdapterHub implements PeerObserver {
   #startIfClosed(peer: RemotePeer): void {
     if (peer.isOpen) return
     // the last frames of a peer can arrive behind its leave message
-    const standing = this.#port.state.standing(peer.name)
+    const standing = this.#port.state.view.peer(peer.name)
     if (standing?.state === 'left' && standing.incarnation >= peer.incarnation) return
     peer.start(encodeMessage([Kind.servers, [...this.#local.values()].map(({ uid, group }) => [uid, group])]))
     this.#schedule(peer)
@@ -515,7 +515,7 @@ export class AdapterHub implements PeerObserver {
     for (const peer of this.#remotes.values()) {
       if (!peer.isAlive && this.#port.clock.now() - peer.failedAt > holdMs) {
         peer.close()
-        if (this.#port.state.standing(peer.name) === undefined) this.#forget(peer)
+        if (this.#port.state.view.peer(peer.name) === undefined) this.#forget(peer)
       }
       if (peer.check()) isAnyLeft = true
     }

@@ -1,8 +1,10 @@
 import t from 'tap'
 import { MemberView } from '../../lib/http/member-view.js'
 import type { PeerPort } from '../../lib/peer/port.js'
-import type { Standing } from '../../lib/peer/state.js'
+import type { PeerView } from '../../lib/gossip/views.js'
 import { encodeValue } from '../../lib/common/codec/values.js'
+
+type Standing = Pick<PeerView, 'state' | 'incarnation'>
 
 /** A member list with a fake state and clock. */
 function viewOf(seeds: readonly string[]) {
@@ -14,8 +16,10 @@ function viewOf(seeds: readonly string[]) {
     owned: () => undefined,
     state: {
       metadata: { me: true },
-      allPeers: () => [...standings.keys()].filter((peer) => peer !== '127.0.0.1:1'),
-      standing: (peer: string) => standings.get(peer),
+      view: {
+        peers: () => [...standings.keys()].filter((peer) => peer !== '127.0.0.1:1'),
+        peer: (peer: string) => standings.get(peer),
+      },
       seeds: () => seeds,
     },
   }

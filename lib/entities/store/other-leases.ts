@@ -108,7 +108,7 @@ export class OtherLeases {
    */
   #mayReach({ peer, place }: LeaseValue): boolean {
     const { router, own } = this.#parts
-    return place === own.place && (place !== '' || router.port.state.standing(peer) !== undefined)
+    return place === own.place && (place !== '' || router.port.state.view.peer(peer) !== undefined)
   }
 
   #isNamesake({ peer, site }: LeaseValue): boolean {
@@ -133,7 +133,7 @@ export class OtherLeases {
     if (router.registry.isAlive(peer) || !this.#mayReach(sighting.lease)) return false
     // A refusal proves the holder's end only if the dial goes to its socket. So the holder must share this network
     // stack, or be the member that this peer knows by that name.
-    const isMember = incarnation === router.port.state.standing(peer)?.incarnation
+    const isMember = incarnation === router.port.state.view.peer(peer)?.incarnation
     if (site !== stackOf(router.port) && (!isMember || dialsElsewhere(router.port, peer, site))) return false
     if (!sighting.isRefused && now - sighting.dialledAt >= dialMs) {
       sighting.dialledAt = now

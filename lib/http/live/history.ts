@@ -62,7 +62,7 @@ export class History {
     const seconds = Math.max(1, now - this.#at) / 1_000
     const sent = this.#sent()
     const rates = sent.map((value, i) => Math.round((value - (this.#previous[i] ?? 0)) / seconds))
-    const states = [port.name, ...port.state.view.peers('all')].map((peer) => port.state.standing(peer)?.state)
+    const states = [port.name, ...port.state.view.peers('all')].map((peer) => port.state.view.peer(peer)?.state)
     const count = (state: string): number => states.filter((each) => each === state).length
     const delays = this.#delays.sort((a, b) => a - b)
     const sample = [

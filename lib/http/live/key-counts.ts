@@ -41,7 +41,7 @@ export class KeyCounts {
   begin(): void {
     this.#left = budget
     for (const peers of [this.#counts, this.#countings]) {
-      for (const peer of peers.keys()) if (!this.#port.state.standing(peer)) peers.delete(peer)
+      for (const peer of peers.keys()) if (!this.#port.state.view.peer(peer)) peers.delete(peer)
     }
   }
 

@@ -80,12 +80,12 @@ export function stateRoutes(port: PeerPort): Route[] {
 /** The entity tag of a key. It differs after each change, even across restarts. Undefined if the key does not exist. */
 function tagOf(port: PeerPort, owner: string, key: string): string | undefined {
   const version = port.state.held(owner, key, 0)?.version
-  return version === undefined ? undefined : `"${port.state.standing(owner)?.incarnation ?? 0}-${version}"`
+  return version === undefined ? undefined : `"${port.state.view.peer(owner)?.incarnation ?? 0}-${version}"`
 }
 
 function ownerOf(exchange: Exchange, port: PeerPort): string {
   const asked = exchange.query('peer') ?? port.name
-  if (asked === port.name || port.state.standing(asked)) return asked
+  if (asked === port.name || port.state.view.peer(asked)) return asked
   throw new Refusal(404, 'ERR_ADDRESS', `${port.name} knows no peer ${JSON.stringify(asked)}`)
 }
 

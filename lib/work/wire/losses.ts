@@ -68,7 +68,7 @@ export class Losses {
   keepsLink(peer: string): boolean {
     const port = this.#port
     const mayHaveCalls = this.#sessions.find(peer) !== undefined || this.#server.services.size > 0
-    if (!mayHaveCalls || port.state.standing(peer)?.state === 'left') return false
+    if (!mayHaveCalls || port.state.view.peer(peer)?.state === 'left') return false
     this.#watch(this.#sessions.open(peer))
     return true
   }
@@ -104,7 +104,7 @@ export class Losses {
   }
 
   #isLive(peer: string): boolean {
-    const state = this.#port.state.standing(peer)?.state
+    const state = this.#port.state.view.peer(peer)?.state
     return state === 'alive' || state === 'suspect'
   }
 
@@ -243,7 +243,7 @@ export class Losses {
   }
 
   #memberIncarnation(peer: string): number | undefined {
-    const standing = this.#port.state.standing(peer)
+    const standing = this.#port.state.view.peer(peer)
     return standing && incarnation32(standing.incarnation)
   }
 
