@@ -8,11 +8,11 @@ const checksMin = 20
 const rareChecksMin: Partial<Record<Rule, number>> = { crash: 1, rejection: 1, refusal: 5, patience: 5, rejected: 3 }
 
 t.test('fixed seeds break no rule, and the report counts what they hit', async (t) => {
-  const { code, output } = await search(t, '--seed', '1', '--count', '80')
+  const { code, output } = await search(t, '--seed', '1', '--count', '120')
   t.equal(code, 0, output)
   t.match(output, /^steps: .*\bkill [1-9].*\nfaults: .*\bpeer:forgotten [1-9]/m)
   t.match(output, /^thresholds: .*\bpageBits [1-9].*\nchecks: .*\bkeysAgree [1-9]/m)
-  t.match(output, /^80 runs, 0 with findings$/m)
+  t.match(output, /^120 runs, 0 with findings$/m)
   // Few seeds let a peer leave out entries, so a stored plan does.
   const planned = await search(t, '--plan', 'test/simulation/search/fixtures/omissions.json')
   t.equal(planned.code, 0, planned.output)
