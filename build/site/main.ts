@@ -30,11 +30,15 @@ interface MarkdownParser {
 
 const folder = 'site'
 const mermaid = 'assets/mermaid.js'
-/** typedoc passes the search field's value to lunr, which throws at `peer:stop` and finds all pages for `--json`. */
+/**
+ * typedoc passes the search field's value to lunr, which throws at `peer:stop` and finds all pages for `--json`. It
+ * also looks for each word inside other words, so an `is` would find all pages too.
+ */
 const literalSearch = String.raw`<script>{
   const { get, set } = Object.getOwnPropertyDescriptor(HTMLInputElement.prototype, 'value')
   const input = document.getElementById('tsd-search-input')
-  const literal = () => get.call(input).replace(/(^| )-+/g, '$1').replace(/[:^~]/g, '\\$&')
+  const words = () => get.call(input).replace(/(?<=^| )(an?|i[ns]?|to|of|do|the) +(?=\S)/gi, '')
+  const literal = () => words().replace(/(^| )-+/g, '$1').replace(/[:^~]/g, '\\$&')
   Object.defineProperty(input, 'value', { set, get: literal })
 }</script>`
 const pages = readPages()
@@ -163,7 +167,7 @@ function indexSections(event: IndexEvent): void {
       const section = new DocumentReflection(heading, i === 0 ? project : page, [{ kind: 'text', text }], {})
       const anchor = slugger.slug(heading)
       urls.set(section, urlOf(path, i === 0 ? undefined : anchor))
-      if (path.startsWith('docs/')) section.relevanceBoost = 2
+      if (path.startsWith('docs/')) section.relevanceBoost = i === 0 ? 3 : 2
       return section
     })
   })

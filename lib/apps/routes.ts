@@ -87,7 +87,7 @@ export function appRoutes(host: RoutedHost, survey: (folder: string) => Promise<
   ]
 }
 
-/** Routes of the original telepathine. There `/start` and `/stop` affected one peer; here all affect the cluster. */
+/** Routes of disruptor. There `/start` and `/stop` affected one peer; here all affect the cluster. */
 export function legacyRoutes(host: RoutedHost): Route[] {
   const route = (path: string, answer: string, act: (app: string) => void): Route => ({
     method: 'POST',

@@ -119,6 +119,7 @@ t.test('in Chromium', withoutChromium, async (t) => {
       await page.click('#tsd-search-trigger')
       const wanted = {
         'service discovery': 'docs/shared.html#service-discovery',
+        'who is online': 'docs/shared.html#who-is-online-count-users',
         getRemoteKeys: 'classes/telepathine.Telepathine.html#getremotekeys',
         'key:expired': 'docs/state.html#keeping-a-copy',
         '--legacy': 'docs/migrating.html#disruptor',
