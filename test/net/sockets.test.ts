@@ -22,6 +22,7 @@ import { localOptions, message, RecordingTransport } from './fixtures/recording-
 import { until } from '../fixtures/until.js'
 import { long } from '../fixtures/long.js'
 import { withIPv6First } from '../fixtures/machine.js'
+import { warningsOf } from '../fixtures/warnings.js'
 
 await transportContract(() => new SocketTransport())
 
@@ -720,12 +721,29 @@ t.test('where localhost is ::1 first', async (t) => {
     await t.resolves(openTransport(t, { port: b.port }))
   })
 
-  await t.test('it opens on ::1 alone if another program has the port at 127.0.0.1', async (t) => {
+  await t.test('it opens on ::1 alone if another program has the port at 127.0.0.1, and warns', async (t) => {
     const other = await listening(t)
-    const a = await openTransport(t, { ...localhost, port: other.port })
-    t.ok(await a.transport.reaches(`[::1]:${a.port}`))
+    const warnings = await warningsOf(async () => {
+      const a = await openTransport(t, { ...localhost, port: other.port })
+      t.ok(await a.transport.reaches(`[::1]:${a.port}`))
+    })
+    t.match(warnings, [`port ${other.port} is taken on 127.0.0.1`])
     other.server.close()
-    await t.resolves(openTransport(t, { port: a.port }), 'it keeps no UDP socket at 127.0.0.1')
+    await t.resolves(openTransport(t, { port: other.port }), 'it keeps no UDP socket at 127.0.0.1')
+  })
+
+  await t.test('with port 0, it passes over a port that is taken at 127.0.0.1', async (t) => {
+    const other = await listening(t)
+    const bind = stub(DatagramSocket.prototype, 'bind').callThrough()
+    t.teardown(() => bind.restore())
+    // The system chooses that port first.
+    bind.onFirstCall().callsFake(function (this: DatagramSocket, options) {
+      return bind.wrappedMethod.call(this, { ...options, port: other.port })
+    })
+    const a = await openTransport(t, localhost)
+    t.not(a.port, other.port)
+    t.ok(await a.transport.reaches(`127.0.0.1:${a.port}`))
+    await isRefused(other.port, '::1')
   })
 
   await t.test('the bind ::1 does not listen at 127.0.0.1', async (t) => {
