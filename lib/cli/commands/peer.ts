@@ -4,6 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { type Command, Option } from 'commander'
 import type { AppHost } from '../../apps/index.js'
 import { whyUnwritable } from '../../common/disk/unwritable.js'
+import { splitSeeds } from '../../host/seed-addresses.js'
 import type { Telepathine, TelepathineOptions } from '../../index.js'
 import type { Dispatcher, Queue } from '../../work/index.js'
 import { jsonOrText, peerAddress, type PeerAddress, integer, repeatable } from '../common/arguments.js'
@@ -80,7 +81,8 @@ export function peer(program: Command): void {
 /** Time for the queue to close after the peer has stopped. */
 const closeMs = 3_000
 
-async function run(address: PeerAddress, seeds: readonly string[], options: PeerOptions): Promise<void> {
+async function run(address: PeerAddress, lists: readonly string[], options: PeerOptions): Promise<void> {
+  const seeds = lists.flatMap(splitSeeds)
   const leaving = listenForSignals()
   const parts: Started = {}
   try {

@@ -35,7 +35,7 @@ export async function join(
     ...(network !== undefined && { network }),
   }
   const { Telepathine: Peer } = await import('../../index.js')
-  const peer = await new Peer(port, seed, options).start().ready()
+  const peer = await new Peer(port, seed?.join(), options).start().ready()
   printLossesOnce()
   peer.on('error', ({ message }) => warn(message))
   return peer

@@ -40,6 +40,17 @@ t.test('a peer says how to reach it, joins, and leaves in order', async (t) => {
   t.ok(existsSync(join(data, `127.0.0.1-${port}`, 'snapshot.json')))
 })
 
+t.test('the commands take seeds as one string with commas, and none as an empty one', async (t) => {
+  const [a, b] = [await served(t), await served(t)]
+  const data = await folder(t)
+  const peer = new Script(t, 'lib/cli/main.ts', ['peer', ':0', '', `${a.name},${b.name}`, '--no-apps', '--data', data])
+  t.ok(await peer.prints((lines) => lines.includes(`+ ${a.name} is there`) && lines.includes(`+ ${b.name} is there`)))
+  const [c, d] = [await served(t), await served(t)]
+  new Script(t, 'lib/cli/main.ts', ['mapper', '--seed', '', '--seed', `${c.name},${d.name}`])
+  await until(() => c.livePeers().includes(d.name))
+  t.equal(c.livePeers().length, 2)
+})
+
 t.test('a peer whose port is taken says so in one line', async (t) => {
   const other = await served(t)
   const { code, stdout, stderr } = await telepathine(t, ['peer', other.name, '--data', await folder(t)])
