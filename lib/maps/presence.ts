@@ -80,8 +80,9 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
 
   /**
    * Lists a name at this peer, with data about it. One name can be there several times, for example once for each tab.
+   * The peer need not have started yet.
    *
-   * @returns a function that ends the entry; the second call does nothing
+   * @returns a function that ends the entry, also after the peer's stop; the second call does nothing
    * @throws TelepathineError `ERR_KEY`, `ERR_VALUE`, `ERR_TOO_LARGE`, `ERR_OVERLOAD`, `ERR_STOPPED`
    */
   track(name: string, meta?: M): End {
