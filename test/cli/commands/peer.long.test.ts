@@ -46,9 +46,9 @@ t.test('the commands take seeds as one string with commas, and none as an empty 
   const peer = new Script(t, 'lib/cli/main.ts', ['peer', ':0', '', `${a.name},${b.name}`, '--no-apps', '--data', data])
   t.ok(await peer.prints((lines) => lines.includes(`+ ${a.name} is there`) && lines.includes(`+ ${b.name} is there`)))
   const [c, d] = [await served(t), await served(t)]
-  new Script(t, 'lib/cli/main.ts', ['mapper', '--seed', '', '--seed', `${c.name},${d.name}`])
+  const mapper = new Script(t, 'lib/cli/main.ts', ['mapper', '--seed', '', '--seed', `${c.name},${d.name}`])
   await until(() => c.livePeers().includes(d.name))
-  t.equal(c.livePeers().length, 2)
+  t.equal(c.livePeers().length, 2, mapper.stderr)
 })
 
 t.test('a peer whose port is taken says so in one line', async (t) => {
