@@ -344,16 +344,15 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
       const checked = checkSayOptions(options)
       return this.#say(event, data, checked.durationMS, checked.buffer, checked.newcomers)
     }
-    return this.#say(event, data, tolerateDuration('durationMS', coerceDuration('durationMS', options)), buffer)
+    return this.#say(event, data, tolerateDuration('durationMS', coerceDuration('durationMS', options)), buffer, true)
   }
 
-  #say(event: string, data: unknown, durationMS: number, buffer: boolean, newcomers = true): boolean {
+  #say(event: string, data: unknown, durationMS: number, buffer: boolean, newcomers: boolean): boolean {
     const { settings, clock, gossip, earlyEvents, counters, delivery, host, peerPort } = this.#parts
     const bytes = encodeValue(data, settings.maxValueBytes)
     const now = clock.now()
-    if (!gossip.view.isMember) {
+    if (!gossip.view.isMember)
       earlyEvents.add({ name: event, expiresAt: now + durationMS, forNewcomers: newcomers }, bytes)
-    }
     const room = gossip.say(event, bytes, durationMS, buffer ? 'may wait' : 'at once', now, newcomers)
     counters.own.say++
     if (!room) delivery.backpressure('held')
