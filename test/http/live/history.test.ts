@@ -9,7 +9,7 @@ function historyFor() {
   const traffic = () => ({ messages: 0, bytes: 0 })
   const work = fake.port.counters.frames.sent
   const sent = { news: traffic(), repair: traffic(), liveness: traffic() }
-  Object.assign(fake.port.state, { stats: { sent } })
+  Object.assign(fake.port.state.view, { stats: { sent } })
   const history = new History({ port: fake.port, firstSeen: () => 1_000 })
   const take = () => {
     const sample = history.sample()
