@@ -1,4 +1,5 @@
 import t from 'tap'
+import { defaultConfig } from '../../../lib/gossip/config.js'
 import type { Telepathine } from '../../../lib/index.js'
 import { present, releaseIn } from '../../../simulation/release.js'
 import { fileMs } from '../../fixtures/limits.js'
@@ -101,10 +102,10 @@ t.test('a rolling upgrade from the last release without pulls loses nothing in s
 })
 
 for (const { version, commit } of [firstRelease, lastWithoutPulls]) {
-  t.test(`repairs are pushed for as long as a peer of ${version} lives, and pulled afterwards`, async (t) => {
+  t.test(`repairs are pushed for as long as a peer of ${version} may run, and pulled afterwards`, async (t) => {
     const released = await releaseIn(await releasedPackage(commit))
     const sim = await formed(t, { peers: 3, releaseOf: (index) => (index === 2 ? released : present) })
-    const [writer, reader, earlier] = sim.peers as [Telepathine, Telepathine, Telepathine]
+    const [writer, reader] = sim.peers as [Telepathine, Telepathine]
     const arrivals = new Arrivals(t)
     const pullsOfRepair = async (prefix: string): Promise<number> => {
       sim.partition([1])
@@ -117,10 +118,48 @@ for (const { version, commit } of [firstRelease, lastWithoutPulls]) {
       return arrivals.bytes({ peer: reader.name, kind: 'pull' })
     }
     t.equal(await pullsOfRepair('a'), 0)
+    sim.crash(2)
+    t.equal(await pullsOfRepair('b'), 0, 'a dead peer may only be cut off')
+    await sim.run(defaultConfig.forgetAfterMs + 60_000)
+    t.ok((await pullsOfRepair('c')) > 0, 'it is forgotten')
+    const earlier = sim.restart(2)
+    await sim.run(5_000)
+    t.equal(await pullsOfRepair('d'), 0)
     await earlier.stop()
-    t.ok((await pullsOfRepair('b')) > 0)
+    t.ok((await pullsOfRepair('e')) > 0, 'it has left')
   })
 }
+
+t.test('a slow reader loses no more events than on 1.6.0 when a peer of that release returns', async (t) => {
+  const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
+  const lostEvents = async (isEarlier: (index: number) => boolean, seed: number): Promise<number> => {
+    const releaseOf = (index: number) => (isEarlier(index) ? released : present)
+    const sim = await formed(t, { peers: 3, seed, latencyMs: [5, 10], releaseOf })
+    const [writer, reader] = sim.peers as [Telepathine, Telepathine]
+    throttle(sim, [1], 200_000)
+    let [lost, isHeld, isWriting] = [0, false, true]
+    reader.hear('e', () => lost--)
+    writer.on('drain', () => (isHeld = false))
+    writer.every(100, () => {
+      for (let i = 0; i < 8 && isWriting && !isHeld; i++, lost++) isHeld = !writer.say('e', text.repeat(5))
+    })
+    await sim.run(500)
+    sim.partition([2])
+    await sim.run(6_000)
+    sim.heal()
+    await sim.run(8_000)
+    isWriting = false
+    await writer.stop()
+    await sim.run(25_000)
+    return lost
+  }
+  let [before, mixed] = [0, 0]
+  for (const seed of range(5)) {
+    before += await lostEvents(() => true, seed)
+    mixed += await lostEvents((index) => index === 2, seed)
+  }
+  t.ok(mixed <= before, `${mixed} events against ${before}`)
+})
 
 t.test('a newcomer beside one peer of 1.6.0 joins as fast as in a cluster of that release', async (t) => {
   const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
