@@ -2,20 +2,22 @@
  * Measures traffic, CPU time and memory of 32 idle peers in their own processes, with default options: for 15 s, after
  * a wait of 40 s. The system counts the bytes, on a loopback interface in its own network namespace. So the sides run
  * one after the other. The part `patient` measures what rarer heartbeats save, and how much later silence is noticed.
+ * The part `aged` needs `--minutes`: ours and serf idle side by side for so long, and then their CPU time is measured.
  *
  *     node --import tsx bench/idle.ts [--rivals] [defaults patient]
+ *     node --import tsx bench/idle.ts --rivals aged --minutes 20
  */
 import { readFileSync } from 'node:fs'
 import { Cluster } from './lib/cluster.js'
 import { failureCluster, failureClusters } from './lib/failure-clusters.js'
-import { anew, inTurns, type Values } from './lib/in-turns.js'
+import { anew, inTurns, type Contender, type Values } from './lib/in-turns.js'
 import { ownNetwork } from './lib/network.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { now, sleep } from './lib/time.js'
 import { usageOf } from './lib/usage.js'
 
-const args = readArguments(['defaults', 'patient'])
+const args = readArguments(['defaults', 'patient', 'aged'])
 const isAlone = await ownNetwork()
 const count = args.quick ? 8 : 32
 /** V8 shrinks its heap in the first half minute of a process. That takes as much CPU time as all else, but once. */
@@ -65,6 +67,16 @@ async function measurePatient(): Promise<Figure[]> {
   ]
 }
 
+async function measureAged(minutes: number): Promise<Figure> {
+  const aging = (side: 'ours' | 'serf') => async (): Promise<Contender<Quantity>> => {
+    const cluster = await failureClusters[side](count)
+    const agedAt = now() + minutes * 60_000
+    return { measure: () => measure(cluster.pids, Math.max(0, agedAt - now())), processes: [cluster] }
+  }
+  const columns = await inTurns(args, { ours: aging('ours'), serf: aging('serf') }, { rounds: 4 })
+  return { name: `CPU of each, after ${minutes} minutes`, unit: '% of a core', ...columns('cpu') }
+}
+
 /** Bytes sent over loopback so far, with IP, UDP and TCP headers; NaN: the system has no such counter. */
 function loopbackBytes(): number {
   try {
@@ -96,5 +108,6 @@ if (args.runs('defaults')) {
   )
 }
 if (args.runs('patient') && args.wants('ours')) figures.push(...(await measurePatient()))
+if (args.runs('aged') && args.minutes !== undefined) figures.push(await measureAged(args.minutes))
 report('idle', figures, args)
 process.exit()
