@@ -141,7 +141,8 @@ t.test('a slow reader loses no more events than on 1.6.0 when a peer of that rel
     reader.hear('e', () => lost--)
     writer.on('drain', () => (isHeld = false))
     writer.every(100, () => {
-      for (let i = 0; i < 8 && isWriting && !isHeld; i++, lost++) isHeld = !writer.say('e', text.repeat(5))
+      if (!isWriting) return
+      for (let i = 0; i < 8 && !isHeld; i++, lost++) isHeld = !writer.say('e', text.repeat(5))
     })
     await sim.run(500)
     sim.partition([2])
@@ -160,6 +161,65 @@ t.test('a slow reader loses no more events than on 1.6.0 when a peer of that rel
   }
   t.ok(mixed <= before, `${mixed} events against ${before}`)
 })
+
+const endings = [
+  { name: 'a bystander leaves', last: 3, isReplaced: false, scale: 1 },
+  { name: 'a bystander is replaced at its address', last: 3, isReplaced: true, scale: 1 },
+  // The reader takes the writer for dead until it forgets it. The others know that it has left.
+  { name: 'the writer leaves', last: 0, isReplaced: false, scale: 1 },
+  { name: 'the writer of large values leaves', last: 0, isReplaced: false, scale: 6 },
+]
+for (const { name, last, isReplaced, scale } of endings) {
+  t.test(`the last peer of 1.6.0 ends in an overload: ${name}`, async (t) => {
+    const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
+    const value = 'x'.repeat(2_500 * scale)
+    const overload = async (isUpgraded: boolean, seed: number) => {
+      let hasEnded = false
+      const releaseOf = (index: number) => (isUpgraded && (index !== last || hasEnded) ? present : released)
+      const sim = await formed(t, { peers: Math.max(3, last + 1), seed, latencyMs: [1, 3], releaseOf })
+      const [writer, , reader] = sim.peers as [Telepathine, Telepathine, Telepathine]
+      throttle(sim, [2], 20_000 * scale)
+      const count = last === 0 ? 50 : 125
+      let [said, heard, missed] = [0, 0, 0]
+      reader.hear('e', () => heard++)
+      reader.on('events:missed', (_, events) => (missed += events))
+      writer.every(200, () => {
+        if (said === count) return
+        const key = `k${last === 0 ? said : said % 10}`
+        writer.set(key, [said, value])
+        writer.map('m').set(key, [said, value])
+        writer.say('e', [said++, value])
+      })
+      await sim.run(10_000)
+      // The slow reader cannot confirm the stop in time.
+      sim.peers[last]!.stop(isReplaced ? { timeoutMS: 1_000 } : {}).catch(() => {})
+      await sim.run(1_500)
+      hasEnded = true
+      if (isReplaced) sim.restart(last)
+      await runUntil(sim, () => heard + missed === count, 120_000)
+      return { sim, heard }
+    }
+    let [before, mixed] = [0, 0]
+    for (const seed of range(4)) {
+      before += (await overload(false, seed)).heard
+      mixed += (await overload(true, seed)).heard
+    }
+    // Which duplicates fill the link is left to chance. Pulls behind them brought about half of these events.
+    t.ok(mixed >= 0.85 * before, `the slow reader hears ${mixed} events against ${before}`)
+
+    const { sim } = await overload(true, 0)
+    const [, source, reader] = sim.peers as [Telepathine, Telepathine, Telepathine]
+    await sim.run(120_000 + (last === 0 ? defaultConfig.forgetAfterMs : 0))
+    const arrivals = new Arrivals(t)
+    sim.partition([2])
+    await sim.run(5_000)
+    for (const i of range(100)) source.set(`later${i}`, text)
+    await sim.run(1_000)
+    sim.heal()
+    await runUntil(sim, () => reader.getRemote(source.name, 'later99') === text, 30_000)
+    t.ok(arrivals.bytes({ self: reader.name, kind: 'part' }) > 90_000, 'once it has caught up, it pulls')
+  })
+}
 
 t.test('a newcomer beside one peer of 1.6.0 joins as fast as in a cluster of that release', async (t) => {
   const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))

@@ -63,7 +63,7 @@ t.test('a pull by datagram gets no answer, and one of too many logs is rejected'
 })
 
 t.test('a small pull gets one part of a large value', async (t) => {
-  t.equal(source([1e6]).pull({ bytes: 0 }).bytes, 16_384)
+  t.equal(source([1e6]).pull({ bytes: 1 }).bytes, 16_384)
 })
 
 t.test('a source continues a large value only for a pull that fits on, and only for a while', async (t) => {
