@@ -34,6 +34,8 @@ export class Memory {
 function bytesAfterGarbage(): number {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
+  // V8 frees dead buffers in the background. The next collection waits for that.
+  collect()
   collect()
   const { heapUsed, external } = process.memoryUsage()
   return heapUsed + external

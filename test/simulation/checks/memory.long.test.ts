@@ -17,6 +17,16 @@ t.test('memory that is not released is a violation', async (t) => {
   t.strictSame(found, ['memory comes back'])
 })
 
+t.test('the check does not count buffers that have just become garbage', async (t) => {
+  const found: string[] = []
+  const memory = new Memory((invariant) => void found.push(invariant))
+  memory.begin()
+  const buffers = Array.from({ length: 20_000 }, () => new ArrayBuffer(8_192))
+  buffers.length = 0
+  memory.end()
+  t.strictSame(found, [])
+})
+
 t.test('the check counts memory in use, but not garbage', async (t) => {
   const found: string[] = []
   const memory = new Memory((invariant) => void found.push(invariant))
