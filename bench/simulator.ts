@@ -55,8 +55,7 @@ report(
       ours: sample(outcomes.map((each) => each.wallMs / 1_000)),
       note:
         'each simulated peer runs the real protocol, with 125 bytes of its own about every other. 10,000 peers are ' +
-        '100 million pairs, which do not fit the goal of 8 GB and five minutes: `simulate converge --peers 10000 ' +
-        '--updates 5` took 19 GB and 22 minutes of CPU',
+        '100 million pairs, which do not fit the goal of 8 GB and five minutes; see simulation/README.md',
     },
   ],
   args,
