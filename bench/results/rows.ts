@@ -123,6 +123,7 @@ export const rows: readonly Row[] = [
     part: 'return',
     obstacle: narrowLinkObstacle,
     ...notes.narrow,
+    isInReadme: true,
   },
   {
     id: 'memory',
@@ -157,7 +158,6 @@ export const rows: readonly Row[] = [
     part: 'speed',
     figureId: 'at64',
     ...notes.calls,
-    isInReadme: true,
   },
   {
     id: 'jobs',
