@@ -205,8 +205,9 @@ export const idleSerf: Note = {
   differs:
     "All have their default intervals, and all threads of a process count. Ours and Moleculer's include Node.js " +
     'itself; serf is a native agent that runs beside an application. The sides run one after the other, for 15 ' +
-    's, and the extremes are those of the processes. These are young: ours have idled for 40 s. In one run with ten ' +
-    "peers at each age, ours took 1.23 times serf's CPU after a minute, and 0.77 times after 23 minutes.",
+    's, and the extremes are those of the processes. These are young: ours have idled for 40 s. After 20 minutes, ' +
+    "each of 32 peers took 0.22 % of a core, and each of serf's agents 0.37 %. That was one run of " +
+    '`bench/idle.ts --rivals aged --minutes 20`, with both side by side.',
   buys:
     'A part of the difference buys a heartbeat every 500 ms, where serf probes once a second: see the row of ' +
     'the silent peer. The rest buys nothing.',
