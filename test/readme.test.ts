@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync } from 'node:fs'
+import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { withFigures, writePage } from '../bench/results/pages.js'
@@ -37,12 +37,9 @@ t.test('README.md and bench/RESULTS.md show the figures of bench/results.json', 
   t.equal(writePage(stored), readPage('bench/RESULTS.md').text)
 })
 
-t.test('the published results have each row, but for those that wait for the next release', async (t) => {
-  const { version } = JSON.parse(readFileSync(join(top, 'package.json'), 'utf8')) as { version: string }
-  // All figures come from one whole run, which is a step of a release.
-  const waiting = version === '1.7.0-dev' ? ['narrow'] : []
+t.test('the published results have each row', async (t) => {
   t.strictSame(
-    rows.filter(({ id }) => stored[id] === undefined && !waiting.includes(id)).map(({ id }) => id),
+    rows.filter(({ id }) => stored[id] === undefined).map(({ id }) => id),
     [],
   )
 })
