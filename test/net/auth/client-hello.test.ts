@@ -20,12 +20,13 @@ async function firstBytes(t: Test, dial: (port: number) => TLSSocket): Promise<B
   return bytes
 }
 
-/** A session that a client can resume. */
+/** A session that a client can resume. Node.js 26 offers it only to the same server name, `localhost`. */
 async function sessionOf(t: Test): Promise<Buffer> {
   const server = createTLSServer(certificatesOf('one')).listen(0, '127.0.0.1')
   t.teardown(() => server.close())
   await once(server, 'listening')
-  const client = connect({ port: (server.address() as AddressInfo).port, host: '127.0.0.1', rejectUnauthorized: false })
+  const { port } = server.address() as AddressInfo
+  const client = connect({ port, host: '127.0.0.1', servername: 'localhost', rejectUnauthorized: false })
   const [session] = (await once(client, 'session')) as [Buffer]
   client.destroy()
   return session
