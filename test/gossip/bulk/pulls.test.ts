@@ -66,6 +66,34 @@ t.test("a newcomer's early writes are pulled too, although it did not know its s
   t.ok(sent('delta') < 256 << 10 && sent('part') > 700_000, `${sent('delta')} bytes unasked, ${sent('part')} pulled`)
 })
 
+t.test('a newcomer hears no gap where old events expire between the introduction and the pull', async (t) => {
+  const sim = await formed(t, { peers: 2, latencyMs: [20, 25] })
+  const writer = sim.peers[0]!
+  let count = 0
+  writer.every(10, () => writer.say('tick', [count++, text(200)], 1_500))
+  await sim.run(2_000)
+  for (const join of range(4)) {
+    const arrivals = new Arrivals(t)
+    const saidBefore = count
+    const heard: number[] = []
+    sim.add().hear('tick', ([n]: [number]) => void heard.push(n))
+    await sim.run(1_000)
+    t.ok(arrivals.bytes({ kind: 'part' }) > 0 && heard[0]! < saidBefore - 100, 'pulls old events')
+    t.equal(heard.at(-1)! - heard[0]! + 1, heard.length, `join ${join} has no gap`)
+  }
+})
+
+t.test('short logs arrive whole in the introduction, with their events', async (t) => {
+  const sim = await formed(t, { peers: 30 })
+  for (const peer of sim.peers) peer.say('hello', text(300))
+  await sim.run(1_000)
+  const arrivals = new Arrivals(t)
+  let heard = 0
+  sim.add().hear('hello', () => void heard++)
+  await runUntil(sim, () => heard === 30)
+  t.equal(arrivals.bytes({ kind: 'pull' }), 0)
+})
+
 t.test('a newcomer that never catches up reports the events that it misses', async (t) => {
   const sim = await formed(t, { peers: 2 })
   const writer = sim.peers[0]!
