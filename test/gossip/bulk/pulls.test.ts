@@ -1,5 +1,6 @@
 import t, { type Test } from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
+import { Dispatcher } from '../../../lib/work/index.js'
 import type { Simulation } from '../../../simulation/index.js'
 import { long } from '../../fixtures/long.js'
 import { Arrivals, caller, formed, kinds, range, runUntil, throttle } from '../fixtures/narrow.js'
@@ -56,14 +57,39 @@ t.test('a small repair needs no pull', async (t) => {
   t.equal(arrivals.bytes({ kind: 'pull' }), 0)
 })
 
-t.test("a newcomer's early writes are pulled too, although it did not know its seed at first", async (t) => {
+for (const [name, { write, watch }] of Object.entries(kinds)) {
+  for (const [seed, count] of Object.entries({ 'with little state': 0, 'with much state': 100 })) {
+    t.test(`a seed ${seed} has a newcomer's early ${name} when that has joined`, async (t) => {
+      const { sim, newcomer } = await joining(t, 1, count, 1_000)
+      let seen = 0
+      watch(sim.peers[0]!, (value) => (seen += Number(value === text(999))))
+      for (const i of range(100)) write(newcomer, `early${i}`, text(999))
+      const work = new Dispatcher(newcomer)
+      new Dispatcher(sim.peers[0]!).serve('count', () => seen)
+      const counted = newcomer.joined().then(() => work.request('count'))
+      await sim.run(2_000)
+      t.equal(await counted, 100)
+    })
+  }
+}
+
+t.test("a founder's writes are pulled by a seed that answers late, although it did not know that seed", async (t) => {
   const { sim, newcomer, arrivals } = await joining(t, 1, 10, 1_000)
+  sim.partition([1])
+  await sim.run(8_000)
   throttle(sim, [1], 500_000)
   for (const i of range(100)) newcomer.set(`k${i}`, text(10_000))
+  sim.heal()
   await runUntil(sim, () => sim.peers[0]!.getRemote(newcomer.name, 'k99') !== undefined)
   const sent = (kind: string): number => arrivals.bytes({ peer: newcomer.name, kind })
   // Until it knows the seed, it fills the connection once.
   t.ok(sent('delta') < 256 << 10 && sent('part') > 700_000, `${sent('delta')} bytes unasked, ${sent('part')} pulled`)
+})
+
+t.test('a lone founder offers its log to its first newcomer', async (t) => {
+  const { sim, arrivals, hasAll } = await joining(t, 1, 100, 1_000)
+  await runUntil(sim, hasAll)
+  t.ok(arrivals.bytes({ kind: 'delta' }) < 8_000 && arrivals.bytes({ kind: 'part' }) > 99_000)
 })
 
 t.test('a newcomer hears no gap where old events expire between the introduction and the pull', async (t) => {
