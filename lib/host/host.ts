@@ -18,6 +18,7 @@ import { hasHostName } from './seed-addresses.js'
 import { SeedDiscovery } from './seed-discovery.js'
 import { Snapshot } from './snapshot.js'
 import { UnsentLog } from './unsent-log.js'
+import { WaitingFrames } from './waiting-frames.js'
 
 const log = createDebug('telepathine:host')
 
@@ -83,6 +84,7 @@ export class Host {
   readonly unsent: UnsentLog
   readonly #parts: HostParts
   readonly #snapshot: Snapshot | undefined
+  readonly #frames: WaitingFrames
   /** Peers with a connection, as reported by the transport. Bounded, because dead peers are dropped. */
   readonly #connected = new Set<string>()
   /** The address that the first start has found. */
@@ -105,6 +107,11 @@ export class Host {
     const failed = (error: Error): void => owner.failed(error)
     this.seeds = new SeedDiscovery({ gossip, transport, clock, addressMap, kick: () => this.kick(), failed })
     this.unsent = new UnsentLog({ gossip, transport, clock, links: this })
+    this.#frames = new WaitingFrames({
+      clock,
+      waitUntil: (peer) => gossip.view.framesWaitUntil(peer),
+      deliver: (frame, from) => owner.frame(frame, from),
+    })
     const content = () => ({ incarnation: this.#incarnation, peers: this.#peersToRejoin() })
     this.#snapshot = snapshot === undefined ? undefined : new Snapshot(snapshot, clock, content, failed)
   }
@@ -187,6 +194,7 @@ export class Host {
     gossip.leave(clock.now())
     this.#perform()
     this.#running = false
+    this.#frames.clear()
     this.seeds.stop()
     this.#cancelSoon?.()
     this.#cancelTimer?.()
@@ -270,6 +278,7 @@ export class Host {
 
   /** Closes the connections to a peer. */
   drop(peer: string): void {
+    this.#frames.release(peer)
     this.#parts.transport.drop(peer)
     this.unsent.forget(peer)
     this.#connected.delete(peer)
@@ -344,14 +353,16 @@ export class Host {
       frame: (given, from) => {
         const bytes = copiesFrames ? Uint8Array.from(given) : given
         if (isGossip(bytes)) receive(bytes, 'stream', from)
-        else if (this.#running) owner.frame(bytes, from)
+        else if (this.#running) this.#frames.add(bytes, from)
       },
       linkUp: (peer) => {
+        this.#frames.release(peer)
         feed((now) => gossip.connections.linkUp(peer, now))
         if (this.#running) owner.linkUp(peer)
         this.#connected.add(peer)
       },
       linkDown: (peer, given) => {
+        this.#frames.release(peer)
         // If a peer has closed its port, only the end of an open connection shows that its process is gone.
         const wasConnected = this.#connected.delete(peer)
         const how = given === 'refused' && !wasConnected && gossip.view.hasClosedPort(peer) ? 'unreachable' : given
@@ -397,6 +408,7 @@ export class Host {
       this.unsent.sent(sends)
       if (this.#snapshot && notices.some(isOfMembership)) this.#snapshot.touch()
       if (notices.length > 0) owner.notices(notices)
+      this.#frames.check()
     } finally {
       // Also after an exception: otherwise this peer would never perform an effect again.
       this.#performing = false

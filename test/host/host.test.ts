@@ -16,6 +16,7 @@ function scripted(snapshot?: string) {
     wake: Infinity,
     wakeAfterRest: undefined as number | undefined,
     isIdle: false,
+    framesWaitUntil: -Infinity,
     onTick: () => undefined as void,
     received: undefined as Uint8Array | undefined,
   }
@@ -27,6 +28,7 @@ function scripted(snapshot?: string) {
       unconfirmed: [],
       incarnation: 0,
       peer: () => undefined,
+      framesWaitUntil: () => machine.framesWaitUntil,
       peers: () => ['127.0.0.1:9009'],
     },
     seeds: { add: (address: string) => log.push(`join ${address}`) > 0 },
@@ -148,6 +150,20 @@ t.test('input from the network reaches the machine, and its effects are performe
     'rejected b:1 garbage',
     'failed socket',
   ])
+})
+
+t.test('a frame that waits is delivered before its connection ends or is replaced', async (t) => {
+  const { host, machine, taken, never, network } = scripted()
+  await host.start(9000, never)
+  const handlers = network.handlers!
+  machine.framesWaitUntil = 1e6
+  for (const end of [() => handlers.linkUp('a:1'), () => handlers.linkDown('a:1', 'closed'), () => host.drop('a:1')]) {
+    taken()
+    handlers.frame(Uint8Array.of(1, 2), 'a:1')
+    t.strictSame(taken(), [])
+    end()
+    t.equal(taken()[0], 'other frame 2 a:1')
+  }
 })
 
 t.test('a transport of the user may use the memory of a frame again', async (t) => {

@@ -86,6 +86,33 @@ t.test("a founder's writes are pulled by a seed that answers late, although it d
   t.ok(sent('delta') < 256 << 10 && sent('part') > 700_000, `${sent('delta')} bytes unasked, ${sent('part')} pulled`)
 })
 
+for (const name of ['keys', 'events'] as const) {
+  t.test(`the first call to a new worker follows the ${name} of its seed`, async (t) => {
+    const sim = await formed(t, { peers: 2, latencyMs: [10, 15] })
+    const work = new Dispatcher(sim.peers[0]!)
+    for (const i of range(1_000)) kinds[name].write(sim.peers[0]!, `k${i}`, text(1_000))
+    await sim.run(1_000)
+    const worker = sim.add()
+    let seen = 0
+    kinds[name].watch(worker, () => seen++)
+    new Dispatcher(worker).serve('count', () => seen)
+    const counted = work.waitFor('count').then(() => work.request('count'))
+    await sim.run(400)
+    t.equal(await counted, 1_000)
+  })
+}
+
+t.test('on a narrow link, calls wait only briefly for the first copy of their sender', async (t) => {
+  const { sim, newcomer, hasAll } = await joining(t, 1, 1_000, 1_000)
+  throttle(sim, [1], 100_000)
+  const beginCalls = caller(sim, sim.peers[0]!, newcomer)
+  await sim.run(100)
+  const calls = beginCalls()
+  await sim.run(6_000)
+  t.notOk(hasAll())
+  t.ok(calls.length > 15 && Math.max(...calls) < 1_000, `calls took ${calls.map(Math.round).join(', ')} ms`)
+})
+
 t.test('a lone founder offers its log to its first newcomer', async (t) => {
   const { sim, arrivals, hasAll } = await joining(t, 1, 100, 1_000)
   await runUntil(sim, hasAll)
