@@ -3,7 +3,7 @@ import type { Outbox } from '../spread/outbox.js'
 import { Slices, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { Fingerprints } from './fingerprints.js'
-import { beginStep, partBytes, PartReceiver, PartSender, Step } from './steps.js'
+import { beginStep, firstRoundBytes, partBytes, PartReceiver, PartSender, Scope, Step } from './steps.js'
 import type { TableStore } from './store.js'
 import { EntryWriter, type RowTest } from './stream.js'
 import { bucketCount, Buckets } from './sums.js'
@@ -72,7 +72,10 @@ export class Serving {
     if (request === undefined) return
     const at = request.skip(bucketCount / 8)
     const buckets = new Buckets(request.source.slice(at, request.at))
-    const bypassesLogs = request.u8() === 1
+    const scope = request.u8()
+    const { valueBytes, deletionBytes } = this.#store.stats
+    if (scope === Scope.all && valueBytes + deletionBytes <= firstRoundBytes) buckets.bits.fill(0xff)
+    const bypassesLogs = scope === Scope.buckets || scope === Scope.all
     const pairs = new Reader(request.source, request.at, request.end)
     this.#slices.add(this.#read(repair, buckets, new Fingerprints(pairs, this.#store.hashSeed), bypassesLogs))
   }

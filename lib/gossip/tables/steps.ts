@@ -20,6 +20,13 @@ export const Step = { groups: 1, buckets: 2, held: 3, entries: 4, busy: 5, offer
 
 export type Step = (typeof Step)[keyof typeof Step]
 
+/**
+ * What `held` asks for: only what no log still brings, or that too. `all`, of the addition `pulls`: the receiver has no
+ * entries, so tables that fit `firstRoundBytes` are sent whole.
+ */
+export const Scope = { outsideLogs: 0, buckets: 1, all: 2 } as const
+export const firstRoundBytes = 64 << 10
+
 /** Most bytes in one message: below the lowest `maxFrameBytes`, and frames of this size keep their order. */
 export const partBytes = 60 << 10
 
