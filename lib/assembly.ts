@@ -242,6 +242,8 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   }
 
   halt(): void {
+    // A call that still waits gets its refusal, so that its caller can try another worker.
+    this.host.frames.close()
     this.peerPort.stopping()
     this.agenda.stop()
     this.gossip.pauseExpiry()

@@ -82,9 +82,9 @@ const incarnationMax = 2 ** 47
 export class Host {
   readonly seeds: SeedDiscovery
   readonly unsent: UnsentLog
+  readonly frames: WaitingFrames
   readonly #parts: HostParts
   readonly #snapshot: Snapshot | undefined
-  readonly #frames: WaitingFrames
   /** Peers with a connection, as reported by the transport. Bounded, because dead peers are dropped. */
   readonly #connected = new Set<string>()
   /** The address that the first start has found. */
@@ -107,9 +107,9 @@ export class Host {
     const failed = (error: Error): void => owner.failed(error)
     this.seeds = new SeedDiscovery({ gossip, transport, clock, addressMap, kick: () => this.kick(), failed })
     this.unsent = new UnsentLog({ gossip, transport, clock, links: this })
-    this.#frames = new WaitingFrames({
+    this.frames = new WaitingFrames({
       clock,
-      waitUntil: (peer) => gossip.view.framesWaitUntil(peer),
+      mustWait: (peer) => gossip.view.awaitsFirstCopy(peer),
       deliver: (frame, from) => owner.frame(frame, from),
     })
     const content = () => ({ incarnation: this.#incarnation, peers: this.#peersToRejoin() })
@@ -147,6 +147,7 @@ export class Host {
     log('%s begins incarnation %d', name, this.#incarnation)
     const isNamed = hasHostName(name)
     this.#running = this.#isListening = true
+    this.frames.open()
     gossip.start(name, this.#incarnation, clock.now(), {
       hasNewPort: port === 0,
       isSeed: () => this.seeds.includes(name),
@@ -175,6 +176,7 @@ export class Host {
     // If a handler calls this, finish performing its batch of effects first.
     await Promise.resolve()
     if (!this.#running) return []
+    this.frames.close()
     this.#knownPeers = this.#peersToRejoin()
     // A peer that stops makes no look-up: the queue behind a seed function may be closed already.
     this.seeds.finish()
@@ -194,7 +196,6 @@ export class Host {
     gossip.leave(clock.now())
     this.#perform()
     this.#running = false
-    this.#frames.clear()
     this.seeds.stop()
     this.#cancelSoon?.()
     this.#cancelTimer?.()
@@ -278,7 +279,7 @@ export class Host {
 
   /** Closes the connections to a peer. */
   drop(peer: string): void {
-    this.#frames.release(peer)
+    this.frames.linkEnds(peer)
     this.#parts.transport.drop(peer)
     this.unsent.forget(peer)
     this.#connected.delete(peer)
@@ -353,16 +354,16 @@ export class Host {
       frame: (given, from) => {
         const bytes = copiesFrames ? Uint8Array.from(given) : given
         if (isGossip(bytes)) receive(bytes, 'stream', from)
-        else if (this.#running) this.#frames.add(bytes, from)
+        else if (this.#running) this.frames.add(bytes, from)
       },
       linkUp: (peer) => {
-        this.#frames.release(peer)
+        this.frames.linkEnds(peer)
         feed((now) => gossip.connections.linkUp(peer, now))
         if (this.#running) owner.linkUp(peer)
         this.#connected.add(peer)
       },
       linkDown: (peer, given) => {
-        this.#frames.release(peer)
+        this.frames.linkEnds(peer)
         // If a peer has closed its port, only the end of an open connection shows that its process is gone.
         const wasConnected = this.#connected.delete(peer)
         const how = given === 'refused' && !wasConnected && gossip.view.hasClosedPort(peer) ? 'unreachable' : given
@@ -408,7 +409,7 @@ export class Host {
       this.unsent.sent(sends)
       if (this.#snapshot && notices.some(isOfMembership)) this.#snapshot.touch()
       if (notices.length > 0) owner.notices(notices)
-      this.#frames.check()
+      this.frames.check()
     } finally {
       // Also after an exception: otherwise this peer would never perform an effect again.
       this.#performing = false

@@ -1,12 +1,13 @@
 import type { Clock } from '../common/time/clock.js'
 
-/** The frames of one peer stop waiting at this size. */
+/** The frames of one peer wait for about as long as one window of a pull takes, and up to this size. */
+const waitMsMax = 500
 const bytesMax = 1 << 20
 
 interface Parts {
   readonly clock: Clock
-  /** Until when the frames of a peer wait. That can end early, but is never extended. */
-  waitUntil(peer: string): number
+  /** Whether earlier writes of a peer are still on their way. */
+  mustWait(peer: string): boolean
   deliver(frame: Uint8Array, from: string): void
 }
 
@@ -17,13 +18,15 @@ interface Line {
 }
 
 /**
- * Keeps calls and other frames behind the writes that their sender has offered before them. A pull takes round trips,
- * so the first call to a new worker would overtake what its caller wrote long ago. See `Pulls.framesWaitUntil`.
+ * Keeps calls and other frames behind the first copy of their sender's log. A pull takes round trips, so the first call
+ * to a new worker would overtake what its caller wrote long ago. The frames of a connection wait only once.
  */
 export class WaitingFrames {
   readonly #parts: Parts
-  /** By name of the sender. Bounded by the connections. */
+  /** By name of the sender. Both are bounded by the connections. */
   readonly #lines = new Map<string, Line>()
+  readonly #waited = new Set<string>()
+  #isOpen = true
 
   constructor(parts: Parts) {
     this.#parts = parts
@@ -31,43 +34,49 @@ export class WaitingFrames {
 
   /** Delivers a frame, now or later. Those of one peer keep their order. */
   add(frame: Uint8Array, from: string): void {
-    const line = this.#lines.get(from) ?? this.#open(from)
+    const line = this.#lines.get(from) ?? this.#begin(from)
     if (line === undefined) return this.#parts.deliver(frame, from)
     line.frames.push(frame)
     line.bytes += frame.length
-    if (line.bytes >= bytesMax) this.release(from)
+    if (line.bytes >= bytesMax) this.#release(from)
   }
 
-  #open(peer: string): Line | undefined {
-    const waitMs = this.#waitMs(peer)
-    if (waitMs <= 0) return undefined
-    const line = { frames: [], bytes: 0, cancel: this.#parts.clock.after(Math.ceil(waitMs), () => this.release(peer)) }
+  #begin(peer: string): Line | undefined {
+    if (!this.#parts.mustWait(peer) || !this.#isOpen || this.#waited.has(peer)) return undefined
+    const line = { frames: [], bytes: 0, cancel: this.#parts.clock.after(waitMsMax, () => this.#release(peer)) }
     this.#lines.set(peer, line)
+    this.#waited.add(peer)
     return line
   }
 
-  #waitMs(peer: string): number {
-    const until = this.#parts.waitUntil(peer)
-    return until === -Infinity ? 0 : until - this.#parts.clock.now()
-  }
-
-  /** Delivers the frames whose wait has ended early. */
+  /** Delivers the frames whose writes have arrived. */
   check(): void {
     if (this.#lines.size === 0) return
-    for (const peer of this.#lines.keys()) if (this.#waitMs(peer) <= 0) this.release(peer)
+    for (const peer of this.#lines.keys()) if (!this.#parts.mustWait(peer)) this.#release(peer)
   }
 
-  /** Delivers the frames of a peer at once. */
-  release(peer: string): void {
+  /** The connection to a peer ends or is replaced. Delivers its frames. */
+  linkEnds(peer: string): void {
+    this.#release(peer)
+    this.#waited.delete(peer)
+  }
+
+  open(): void {
+    this.#isOpen = true
+  }
+
+  /** Delivers all frames. No frame waits until the next `open`. */
+  close(): void {
+    this.#isOpen = false
+    for (const peer of this.#lines.keys()) this.#release(peer)
+    this.#waited.clear()
+  }
+
+  #release(peer: string): void {
     const line = this.#lines.get(peer)
     if (line === undefined) return
     this.#lines.delete(peer)
     line.cancel()
     for (const frame of line.frames) this.#parts.deliver(frame, peer)
-  }
-
-  clear(): void {
-    for (const line of this.#lines.values()) line.cancel()
-    this.#lines.clear()
   }
 }

@@ -16,7 +16,7 @@ function scripted(snapshot?: string) {
     wake: Infinity,
     wakeAfterRest: undefined as number | undefined,
     isIdle: false,
-    framesWaitUntil: -Infinity,
+    awaitsFirstCopy: false,
     onTick: () => undefined as void,
     received: undefined as Uint8Array | undefined,
   }
@@ -28,7 +28,7 @@ function scripted(snapshot?: string) {
       unconfirmed: [],
       incarnation: 0,
       peer: () => undefined,
-      framesWaitUntil: () => machine.framesWaitUntil,
+      awaitsFirstCopy: () => machine.awaitsFirstCopy,
       peers: () => ['127.0.0.1:9009'],
     },
     seeds: { add: (address: string) => log.push(`join ${address}`) > 0 },
@@ -156,7 +156,7 @@ t.test('a frame that waits is delivered before its connection ends or is replace
   const { host, machine, taken, never, network } = scripted()
   await host.start(9000, never)
   const handlers = network.handlers!
-  machine.framesWaitUntil = 1e6
+  machine.awaitsFirstCopy = true
   for (const end of [() => handlers.linkUp('a:1'), () => handlers.linkDown('a:1', 'closed'), () => host.drop('a:1')]) {
     taken()
     handlers.frame(Uint8Array.of(1, 2), 'a:1')

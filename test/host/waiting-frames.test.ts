@@ -3,7 +3,7 @@ import t, { type Test } from 'tap'
 import type { Clock } from '../../lib/common/time/clock.js'
 import { WaitingFrames } from '../../lib/host/waiting-frames.js'
 
-/** The frames of the peer `a` wait for 500 ms. */
+/** The frames of the peer `a` must wait. */
 function setUp(t: Test) {
   const time = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   t.teardown(() => time.restore())
@@ -11,18 +11,18 @@ function setUp(t: Test) {
     const timer = setTimeout(run, ms)
     return () => clearTimeout(timer)
   }
-  const until = new Map([['a', 500]])
+  const awaited = new Set(['a'])
   const got: string[] = []
   const frames = new WaitingFrames({
-    clock: { now: () => time.now, after } as Clock,
-    waitUntil: (peer) => until.get(peer) ?? -Infinity,
+    clock: { after } as Clock,
+    mustWait: (peer) => awaited.has(peer),
     deliver: (frame, from) => void got.push(`${from}${frame.length}`),
   })
   frames.add(new Uint8Array(1), 'a')
-  return { time, until, got, frames }
+  return { time, awaited, got, frames }
 }
 
-t.test('frames wait until their time, in order, and hold up no other peer', async (t) => {
+t.test('frames wait once for 500 ms, in order, and hold up no other peer', async (t) => {
   const { time, got, frames } = setUp(t)
   frames.add(new Uint8Array(2), 'a')
   frames.add(new Uint8Array(3), 'b')
@@ -35,8 +35,8 @@ t.test('frames wait until their time, in order, and hold up no other peer', asyn
 })
 
 t.test('when the wait ends early, a new frame does not pass those that wait', async (t) => {
-  const { time, until, got, frames } = setUp(t)
-  until.clear()
+  const { time, awaited, got, frames } = setUp(t)
+  awaited.clear()
   frames.add(new Uint8Array(2), 'a')
   frames.check()
   t.same(got, ['a1', 'a2'])
@@ -49,8 +49,9 @@ t.test('at most 1 MiB waits', async (t) => {
   t.same(got, ['a1', 'a1048576'])
 })
 
-t.test('clear leaves no timer, and delivers nothing', async (t) => {
+t.test('after close, no frame waits and no timer runs', async (t) => {
   const { time, got, frames } = setUp(t)
-  frames.clear()
-  t.same([time.countTimers(), got], [0, []])
+  frames.close()
+  frames.add(new Uint8Array(2), 'a')
+  t.same([time.countTimers(), got], [0, ['a1', 'a2']])
 })

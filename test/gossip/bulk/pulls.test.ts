@@ -102,6 +102,63 @@ for (const name of ['keys', 'events'] as const) {
   })
 }
 
+/** A peer has written 30 kB, and calls a distant new worker. Returns whether that had it all, or the error. */
+async function callingNewWorker(t: Test, afterCall?: (worker: Telepathine) => void): Promise<unknown> {
+  const sim = await formed(t, { peers: 1, latencyMs: [120, 130] })
+  const owner = sim.peers[0]!
+  const work = new Dispatcher(owner)
+  for (const i of range(3)) owner.set(`k${i}`, text(10_000))
+  await sim.run(1_000)
+  const worker = sim.add()
+  new Dispatcher(worker).serve('has', () => worker.getRemote(owner.name, 'k2') !== undefined)
+  const outcome = work
+    .waitFor('has')
+    .then(() => (afterCall?.(worker), work.request('has')))
+    .catch((error: { code: string }) => error.code)
+  await sim.run(5_000)
+  return outcome
+}
+
+t.test('the wait for a distant first copy counts from the call', async (t) => {
+  t.equal(await callingNewWorker(t), true)
+})
+
+t.test('a worker that stops refuses the calls that wait for a first copy', async (t) => {
+  t.equal(await callingNewWorker(t, (worker) => void worker.stop({ grace: 5_000 })), 'ERR_NO_WORKER')
+})
+
+t.test('a call waits for a log that is pulled from another peer than its owner', async (t) => {
+  const sim = await formed(t, { peers: 4, latencyMs: [25, 27] })
+  const owner = sim.peers[3]!
+  const work = new Dispatcher(owner)
+  for (const i of range(10)) owner.set(`k${i}`, text(10_000))
+  await sim.run(1_000)
+  sim.crash(0)
+  await sim.run(300)
+  const worker = sim.restart(0)
+  new Dispatcher(worker).serve('has', () => worker.getRemote(owner.name, 'k9') !== undefined)
+  const has = work.waitFor('has').then(() => work.request('has'))
+  await sim.run(2_000)
+  t.equal(await has, true)
+})
+
+t.test("a small map is there when a newcomer's first call is answered", async (t) => {
+  const sim = await formed(t, { peers: 1, latencyMs: [10, 10] })
+  for (const i of range(30)) sim.peers[0]!.map('config').set(`k${i}`, text(1_000))
+  new Dispatcher(sim.peers[0]!).serve('echo', () => 1)
+  await sim.run(5_000)
+  const arrivals = new Arrivals(t)
+  const newcomer = sim.add()
+  const work = new Dispatcher(newcomer)
+  const size = work
+    .waitFor('echo')
+    .then(() => work.request('echo'))
+    .then(() => newcomer.map('config').size)
+  await sim.run(1_000)
+  t.equal(await size, 30)
+  t.ok(arrivals.bytes({ kind: 'table' }) < 35_000, 'and arrives once')
+})
+
 t.test('on a narrow link, calls wait only briefly for the first copy of their sender', async (t) => {
   const { sim, newcomer, hasAll } = await joining(t, 1, 1_000, 1_000)
   throttle(sim, [1], 100_000)
