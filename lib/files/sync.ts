@@ -138,6 +138,10 @@ export class FileSync extends FileShare {
     }
     // local changes are known before remote ones are applied, so neither hides the other
     this.#scanned = true
+    // a record of the last run can linger, and no other peer offers a file while this one seems to share it
+    for (const name of bases.names) {
+      if (bases.get(name)?.hash && !this.#present.has(name) && this.peer.get(keyPrefix + name)) this.unshare(name)
+    }
     this.peer.set(this.syncMark, true)
     this.listenForFiles((name) => this.queue.add(name))
     const reviewSharers = () => {

@@ -694,6 +694,20 @@ for (const at of ['', 'sub']) {
   }
 }
 
+t.test('a peer gets back a missing file that it shared before a restart that no other peer noticed', async (t) => {
+  const peers = new Peers()
+  const a = await side(t, peers, 'a')
+  const b = await side(t, peers, 'b', (folder) => writeFileSync(join(folder, 'x'), 'text'))
+  await allHave([a], { x: 'text' })
+  // a busy peer looks at the mark only when it is set again
+  const getRemote = a.peer.getRemote.bind(a.peer)
+  a.peer.getRemote = (peer, key) => key === 'sync:file:' || getRemote(peer, key)
+  await b.sync.close()
+  rmSync(join(b.folder, 'x'))
+  await begin(t, peers, 'b', b.folder)
+  await t.resolves(allHave([a, b], { x: 'text' }))
+})
+
 t.test('a release with old times wins without a conflict, and its rollback wins with one', async (t) => {
   const peers = new Peers()
   const unpack = (folder: string, text: string) => {
