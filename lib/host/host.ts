@@ -71,6 +71,8 @@ export interface HostHandlers {
 const lingerMs = 1_000
 /** Incarnations are unix times in ms. A larger one in a snapshot is ignored as damaged. */
 const incarnationMax = 2 ** 47
+/** Frames wait for at most this much of a first copy: what one connection holds on Linux. */
+const awaitedBytesMax = 4 << 20
 
 /**
  * Runs a gossip machine: feeds it messages and the time, and performs the effects that it returns. A single timer is
@@ -109,7 +111,7 @@ export class Host {
     this.unsent = new UnsentLog({ gossip, transport, clock, links: this })
     this.frames = new WaitingFrames({
       clock,
-      mustWait: (peer) => gossip.view.awaitsFirstCopy(peer),
+      mustWait: (peer) => gossip.view.awaitsFirstCopy(peer, awaitedBytesMax),
       deliver: (frame, from) => owner.frame(frame, from),
     })
     const content = () => ({ incarnation: this.#incarnation, peers: this.#peersToRejoin() })

@@ -18,8 +18,8 @@ interface Line {
 }
 
 /**
- * Keeps calls and other frames behind the first copy of their sender's log. A pull takes round trips, so the first call
- * to a new worker would overtake what its caller wrote long ago. The frames of a connection wait only once.
+ * Keeps calls and other frames behind the first copy of their sender's log, and of the tables. A pull takes round
+ * trips, so a first call or answer would overtake what its sender wrote long ago. A connection waits only once.
  */
 export class WaitingFrames {
   readonly #parts: Parts

@@ -142,21 +142,29 @@ t.test('a call waits for a log that is pulled from another peer than its owner',
   t.equal(await has, true)
 })
 
-t.test("a small map is there when a newcomer's first call is answered", async (t) => {
+t.test("a map of several rounds is there when a newcomer's first call is answered", async (t) => {
   const sim = await formed(t, { peers: 1, latencyMs: [10, 10] })
-  for (const i of range(30)) sim.peers[0]!.map('config').set(`k${i}`, text(1_000))
+  for (const i of range(300)) sim.peers[0]!.map('config').set(`k${i}`, text(1_000))
   new Dispatcher(sim.peers[0]!).serve('echo', () => 1)
+  await sim.run(5_000)
+  const newcomer = sim.add()
+  const work = new Dispatcher(newcomer)
+  const answer = work.waitFor('echo').then(() => work.request('echo'))
+  const size = answer.then(() => newcomer.map('config').size)
+  await sim.run(400)
+  t.equal(await size, 300)
+})
+
+t.test('a newcomer gets a small map in one round', async (t) => {
+  const sim = await formed(t, { peers: 1 })
+  for (const i of range(30)) sim.peers[0]!.map('config').set(`k${i}`, text(1_000))
   await sim.run(5_000)
   const arrivals = new Arrivals(t)
   const newcomer = sim.add()
-  const work = new Dispatcher(newcomer)
-  const size = work
-    .waitFor('echo')
-    .then(() => work.request('echo'))
-    .then(() => newcomer.map('config').size)
   await sim.run(1_000)
-  t.equal(await size, 30)
-  t.ok(arrivals.bytes({ kind: 'table' }) < 35_000, 'and arrives once')
+  t.equal(newcomer.map('config').size, 30)
+  t.ok(arrivals.bytes({ peer: newcomer.name, kind: 'table' }) < 1_000, 'one request, of 512 bytes of buckets')
+  t.ok(arrivals.bytes({ self: newcomer.name, kind: 'table' }) < 35_000, 'no entry arrives twice')
 })
 
 t.test('on a narrow link, calls wait only briefly for the first copy of their sender', async (t) => {
