@@ -90,7 +90,7 @@ export class Joining implements Part {
     const isUnanswered = process.looksUp
       ? process.startedWithoutLookups && lookupsFailUntil === Infinity
       : process.addresses.some(isClosed)
-    if (isUnanswered || process.looksUp) this.#check('patience', ms >= patienceMs, founded)
+    if (isUnanswered || process.looksUp) this.#check('patience', truth.now >= startedAt + patienceMs, founded)
     if (isUnanswered) return
     const hasNoSeed = process.looksUp
       ? others.length === 0 && lookupsFailUntil < startedAt
