@@ -2,7 +2,7 @@ import t, { type Test } from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import type { Simulation } from '../../../simulation/index.js'
-import { long } from '../../fixtures/long.js'
+import { long, seeded } from '../../fixtures/long.js'
 import { Arrivals, caller, formed, kinds, range, runUntil, throttle } from '../fixtures/narrow.js'
 
 const text = (bytes: number): string => 'x'.repeat(bytes)
@@ -87,8 +87,8 @@ t.test("a founder's writes are pulled by a seed that answers late, although it d
 })
 
 for (const name of ['keys', 'events'] as const) {
-  t.test(`the first call to a new worker follows the ${name} of its seed`, async (t) => {
-    const sim = await formed(t, { peers: 2, latencyMs: [10, 15] })
+  seeded(`the first call to a new worker follows the ${name} of its seed`, 5, async (t, seed) => {
+    const sim = await formed(t, { peers: 2, seed, latencyMs: [10, 15] })
     const work = new Dispatcher(sim.peers[0]!)
     for (const i of range(1_000)) kinds[name].write(sim.peers[0]!, `k${i}`, text(1_000))
     await sim.run(1_000)
@@ -103,8 +103,8 @@ for (const name of ['keys', 'events'] as const) {
 }
 
 /** A peer has written 30 kB, and calls a distant new worker. Returns whether that had it all, or the error. */
-async function callingNewWorker(t: Test, afterCall?: (worker: Telepathine) => void): Promise<unknown> {
-  const sim = await formed(t, { peers: 1, latencyMs: [120, 130] })
+async function callingNewWorker(t: Test, seed: number, afterCall?: (worker: Telepathine) => void): Promise<unknown> {
+  const sim = await formed(t, { peers: 1, seed, latencyMs: [120, 130] })
   const owner = sim.peers[0]!
   const work = new Dispatcher(owner)
   for (const i of range(3)) owner.set(`k${i}`, text(10_000))
@@ -119,16 +119,16 @@ async function callingNewWorker(t: Test, afterCall?: (worker: Telepathine) => vo
   return outcome
 }
 
-t.test('the wait for a distant first copy counts from the call', async (t) => {
-  t.equal(await callingNewWorker(t), true)
+seeded('the wait for a distant first copy counts from the call', 5, async (t, seed) => {
+  t.equal(await callingNewWorker(t, seed), true)
 })
 
-t.test('a worker that stops refuses the calls that wait for a first copy', async (t) => {
-  t.equal(await callingNewWorker(t, (worker) => void worker.stop({ grace: 5_000 })), 'ERR_NO_WORKER')
+seeded('a worker that stops refuses the calls that wait for a first copy', 5, async (t, seed) => {
+  t.equal(await callingNewWorker(t, seed, (worker) => void worker.stop({ grace: 5_000 })), 'ERR_NO_WORKER')
 })
 
-t.test('a call waits for a log that is pulled from another peer than its owner', async (t) => {
-  const sim = await formed(t, { peers: 4, latencyMs: [25, 27] })
+seeded('a call waits for a log that is pulled from another peer than its owner', 5, async (t, seed) => {
+  const sim = await formed(t, { peers: 4, seed, latencyMs: [25, 27] })
   const owner = sim.peers[3]!
   const work = new Dispatcher(owner)
   for (const i of range(10)) owner.set(`k${i}`, text(10_000))
@@ -142,8 +142,8 @@ t.test('a call waits for a log that is pulled from another peer than its owner',
   t.equal(await has, true)
 })
 
-t.test("a map of several rounds is there when a newcomer's first call is answered", async (t) => {
-  const sim = await formed(t, { peers: 1, latencyMs: [10, 10] })
+seeded("a map of several rounds is there when a newcomer's first call is answered", 5, async (t, seed) => {
+  const sim = await formed(t, { peers: 1, seed, latencyMs: [10, 10] })
   for (const i of range(300)) sim.peers[0]!.map('config').set(`k${i}`, text(1_000))
   new Dispatcher(sim.peers[0]!).serve('echo', () => 1)
   await sim.run(5_000)
@@ -154,6 +154,24 @@ t.test("a map of several rounds is there when a newcomer's first call is answere
   await sim.run(400)
   t.equal(await size, 300)
 })
+
+for (const [name, { write, watch }] of Object.entries(kinds)) {
+  long(`a first call waits for only about 4 MiB of the ${name}, although 0.5 s would bring more`, async (t) => {
+    const sim = await formed(t, { peers: 1 })
+    const work = new Dispatcher(sim.peers[0]!)
+    for (const i of range(1_200)) write(sim.peers[0]!, `k${i}`, text(10_000))
+    await sim.run(5_000)
+    const worker = sim.add()
+    throttle(sim, [1], 25e6)
+    let bytes = 0
+    watch(worker, (value) => (bytes += (value as string).length))
+    new Dispatcher(worker).serve('bytes', () => bytes)
+    const answer = work.waitFor('bytes').then(() => work.request('bytes'))
+    await sim.run(1_000)
+    const seen = (await answer) as number
+    t.ok(seen > 4e6 && seen < 5e6, `${seen} bytes`)
+  })
+}
 
 t.test('a newcomer gets a small map in one round', async (t) => {
   const sim = await formed(t, { peers: 1 })
@@ -184,8 +202,8 @@ t.test('a lone founder offers its log to its first newcomer', async (t) => {
   t.ok(arrivals.bytes({ kind: 'delta' }) < 8_000 && arrivals.bytes({ kind: 'part' }) > 99_000)
 })
 
-t.test('a newcomer hears no gap where old events expire between the introduction and the pull', async (t) => {
-  const sim = await formed(t, { peers: 2, latencyMs: [20, 25] })
+seeded('a newcomer hears no gap where old events expire between the introduction and the pull', 5, async (t, seed) => {
+  const sim = await formed(t, { peers: 2, seed, latencyMs: [20, 25] })
   const writer = sim.peers[0]!
   let count = 0
   writer.every(10, () => writer.say('tick', [count++, text(200)], 1_500))
