@@ -1,5 +1,5 @@
 /** The release that the sources are compared with. */
-export const baseline = '1.6.0'
+export const baseline = '1.7.0'
 
 /**
  * The highest allowed ratio of each row to the baseline. A gain lowers its ceiling. A commit may raise a ceiling only
@@ -27,5 +27,5 @@ export const ceilings: Readonly<Record<string, Readonly<Record<string, number>>>
   counter: { bytes: 1.05 },
   split40: { 'bytes, split': 1.05, 'connections, split': 1.25, 'bytes, healing': 1.35, 'connections, healing': 1.2 },
   split80: { 'bytes, split': 1.05, 'connections, split': 1.25, 'bytes, healing': 1.35, 'connections, healing': 1.2 },
-  narrow: { bytes: 0.2 },
+  narrow: { bytes: 1.1 },
 }
