@@ -73,7 +73,7 @@ export class FullPeer implements SimulatedPeer {
     this.machine.crash(silently)
   }
 
-  /** Replaces the peer by a new one without any state, and returns that. Does not start it. */
+  /** Replaces the peer by a new one that has only the disk, and returns that. Does not start it. */
   renew(): Telepathine {
     this.crash(false)
     this.#earlyEvents = []

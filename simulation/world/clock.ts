@@ -1,4 +1,5 @@
 import type { Clock, SimulatedProcess } from '../../lib/common/time/clock.js'
+import type { Disk } from './disk.js'
 import type { ScheduledEvent } from './queue.js'
 import type { VirtualTime } from './time.js'
 
@@ -7,6 +8,7 @@ export interface ClockOwner {
   readonly time: VirtualTime
   readonly epoch: number
   readonly clockSkewMs: number
+  readonly disk: Disk
   readonly awaited: Set<() => void>
   readonly onCrash: (() => void)[]
   onAwaited(): void
@@ -36,10 +38,14 @@ export class VirtualClock implements Clock {
 
   get simulated(): SimulatedProcess {
     const machine = this.#machine
-    return (this.#simulated ??= {
-      clock: new VirtualClock(machine, this.#epoch),
+    if (this.#simulated !== undefined) return this.#simulated
+    const clock = new VirtualClock(machine, this.#epoch)
+    const isAlive = (): boolean => machine.epoch === this.#epoch
+    return (this.#simulated = {
+      clock,
       outside: outsideOf(machine),
-      onCrash: (run) => (machine.epoch === this.#epoch ? void machine.onCrash.push(run) : run()),
+      onCrash: (run) => (isAlive() ? void machine.onCrash.push(run) : run()),
+      directory: (path) => machine.disk.directory(path, { isAlive, after: (ms, run) => clock.after(ms, run) }),
     })
   }
 
@@ -118,8 +124,14 @@ function outsideOf(machine: ClockOwner): Clock {
     wall: () => time.wallMs,
     after: (ms, run) => set(Math.max(1, ms * 1_000), run),
     soon: (run) => set(0, run),
-    get simulated() {
-      return { clock: outside, outside, onCrash: () => undefined }
+    get simulated(): SimulatedProcess {
+      return {
+        clock: outside,
+        outside,
+        onCrash: () => undefined,
+        directory: (path) =>
+          machine.disk.directory(path, { isAlive: () => true, after: (ms, run) => outside.after(ms, run) }),
+      }
     },
   }
   return outside

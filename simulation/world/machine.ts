@@ -1,5 +1,7 @@
+import { seededRandom } from '../../lib/common/pure/random.js'
 import type { Bottleneck } from './bandwidth.js'
 import { VirtualClock } from './clock.js'
+import { Disk } from './disk.js'
 import type { ScheduledEvent } from './queue.js'
 import type { VirtualTime } from './time.js'
 import { noTraffic, type Count, type TrafficClass } from './traffic.js'
@@ -72,18 +74,26 @@ export class Machine {
   onAwaited: () => void = nothing
   /** Functions that are called once, when its process is killed. */
   readonly onCrash: (() => void)[] = []
+  readonly #seed: number
+  #disk: Disk | undefined
   #pausedUntilUs = 0
   #pausedAtUs = 0
   #stalledUs = 0
   #held: Record<Phase, ScheduledEvent[]> = { timer: [], input: [], soon: [] }
   #heldBytes = 0
 
-  constructor(time: VirtualTime, index: number) {
+  constructor(time: VirtualTime, index: number, seed = 0) {
+    this.#seed = seed
     this.time = time
     this.index = index
     this.host = hostOf(index)
     this.port = port
     this.name = nameOf(index)
+  }
+
+  /** Survives crashes and boots. It has its own random source, so using it doesn't shift any other sequence. */
+  get disk(): Disk {
+    return (this.#disk ??= new Disk(seededRandom(this.#seed).fork(`disk ${this.index}`)))
   }
 
   /** Whether its event loop is stalled. */
@@ -104,11 +114,15 @@ export class Machine {
     return new VirtualClock(this)
   }
 
-  /** Kills the process without a leave message. `silently`: the host goes down too, and refuses no connections. */
+  /**
+   * Kills the process without a leave message, and damages unsynced data on the disk as a power failure would.
+   * `silently`: the host goes down too, and refuses no connections.
+   */
   crash(silently: boolean): void {
     const socket = this.socket
     this.socket = undefined
     this.#nextEpoch()
+    this.#disk?.losePower()
     this.isSilent = silently
     socket?.sever()
   }

@@ -61,10 +61,12 @@ export class World implements TrafficListener {
   /** Called after each batch of events in {@link World.run}, because a busy virtual second can take minutes. */
   onProgress: (() => void) | undefined
   tap: Tap | undefined
+  readonly #seed: number
   readonly #sweepMs: number
   readonly #watchEvery: number
 
   constructor(options: WorldOptions) {
+    this.#seed = options.seed
     this.random = seededRandom(options.seed)
     this.network = new Network(this.time, this.random.fork('network'), this, options.conditions)
     this.checker = new Checker(() => this.time.nowMs, options.checks ?? [])
@@ -75,7 +77,7 @@ export class World implements TrafficListener {
 
   /** Adds a machine, which is connected and switched off. */
   addMachine(): Machine {
-    const machine = new Machine(this.time, this.network.size)
+    const machine = new Machine(this.time, this.network.size, this.#seed)
     this.network.attach(machine)
     return machine
   }

@@ -1,6 +1,7 @@
 import { uptime } from 'node:os'
 import { setTimeout as systemTimeout } from 'node:timers'
 import { outsideRequest } from '../async/context.js'
+import type { Directory } from '../disk/directory.js'
 
 /** The time and timers of a peer. The protocol itself never reads a clock: it receives `now` as an argument. */
 export interface Clock {
@@ -39,6 +40,8 @@ export interface SimulatedProcess {
   readonly outside: Clock
   /** Calls `run` when the process is killed; at once if it is dead. */
   onCrash(run: () => void): void
+  /** A directory on the machine's in-memory disk, which outlives the process. */
+  directory(path: string): Directory
 }
 
 /** Longest delay that one timer of the system can hold, about 25 days. A longer one would end at once. */

@@ -1,0 +1,50 @@
+/**
+ * A flat directory of append-only files, on the real disk or on the simulator's. Other processes may use it
+ * concurrently. Failures have the system's error codes, such as `ENOENT` for a missing file.
+ *
+ * @internal
+ */
+export interface Directory {
+  readonly path: string
+  /** Returns 16 hex digits that no other call returns, in any process. */
+  uniqueId(): string
+  /** Creates the directory if it is missing, and checks that it is writable. */
+  prepare(): Promise<void>
+  list(): Promise<string[]>
+  sizeOf(name: string): Promise<number>
+  open(name: string): Promise<ReadableFile>
+  /** Creates an empty file that only its owner can read. Fails if the name exists. */
+  create(name: string): Promise<AppendableFile>
+  /** Creates, writes and syncs a file without the event loop, for a process that is exiting. */
+  writeSync(name: string, chunks: Iterable<Uint8Array>): void
+  rename(from: string, to: string): Promise<void>
+  remove(name: string): Promise<void>
+  /** Makes earlier creations, renames and removals survive a power failure. */
+  sync(): Promise<void>
+}
+
+/**
+ * An open file. It stays readable after it has been renamed or removed.
+ *
+ * @internal
+ */
+export interface ReadableFile {
+  /** The size when the file was opened. */
+  readonly size: number
+  /** Returns fewer than `length` bytes only at the end of the file. */
+  read(offset: number, length: number): Promise<Uint8Array>
+  close(): Promise<void>
+}
+
+/**
+ * A new file. It stays writable after it has been renamed or removed.
+ *
+ * @internal
+ */
+export interface AppendableFile {
+  /** A call that fails may have written some of the bytes. */
+  append(bytes: Uint8Array): Promise<void>
+  /** Makes the content so far survive a power failure. */
+  sync(): Promise<void>
+  close(): Promise<void>
+}

@@ -1,0 +1,253 @@
+import { join, resolve } from 'node:path'
+import type { AppendableFile, Directory, ReadableFile } from '../../lib/common/disk/directory.js'
+import { happens, type Random } from '../../lib/common/pure/random.js'
+
+/** The process that has opened a directory. */
+export interface DiskUser {
+  isAlive(): boolean
+  /** Calls `run` after `ms`, unless the process has crashed by then. */
+  after(ms: number, run: () => void): void
+}
+
+/** An operation takes between half of its limit and all of it. */
+const operationMsMax = 0.4
+const syncMsMax = 4
+
+/**
+ * An in-memory disk that outlives the processes that use it. It guarantees no more than POSIX does: after a power
+ * failure, only synced content under a synced name is certain to be there.
+ */
+export class Disk {
+  /** While true, creations and appends fail with `ENOSPC`. A failing append may write some of its bytes. */
+  isFull = false
+  readonly random: Random
+  readonly #listings = new Map<string, Listing>()
+
+  constructor(random: Random) {
+    this.random = random
+  }
+
+  directory(path: string, user: DiskUser): Directory {
+    const key = resolve(path)
+    const listing = this.#listings.get(key) ?? new Listing()
+    this.#listings.set(key, listing)
+    return new VirtualDirectory(path, this, listing, user)
+  }
+
+  /** Loses a random part of everything that isn't synced. The caller kills the processes that use the disk. */
+  losePower(): void {
+    for (const listing of this.#listings.values()) listing.losePower(this.random)
+  }
+}
+
+/** One process's access to a directory. */
+class VirtualDirectory implements Directory {
+  readonly path: string
+  readonly #disk: Disk
+  readonly #listing: Listing
+  readonly #user: DiskUser
+
+  constructor(path: string, disk: Disk, listing: Listing, user: DiskUser) {
+    this.path = path
+    this.#disk = disk
+    this.#listing = listing
+    this.#user = user
+  }
+
+  uniqueId(): string {
+    return Array.from({ length: 16 }, () => this.#disk.random.below(16).toString(16)).join('')
+  }
+
+  prepare(): Promise<void> {
+    return this.#perform(() => undefined)
+  }
+
+  list(): Promise<string[]> {
+    return this.#perform(() => [...this.#listing.files.keys()].toSorted())
+  }
+
+  sizeOf(name: string): Promise<number> {
+    return this.#perform(() => this.#find(name).size)
+  }
+
+  open(name: string): Promise<ReadableFile> {
+    return this.#perform(() => {
+      const file = this.#find(name)
+      const { use, close } = this.#handle(name)
+      return { size: file.size, read: (offset, length) => use(() => file.read(offset, length)), close }
+    })
+  }
+
+  create(name: string): Promise<AppendableFile> {
+    return this.#perform(() => {
+      const file = this.#create(name)
+      const { use, close } = this.#handle(name)
+      return {
+        append: (bytes) => use(() => this.#append(name, file, bytes)),
+        sync: () => use(file.startSync(), syncMsMax),
+        close,
+      }
+    })
+  }
+
+  writeSync(name: string, chunks: Iterable<Uint8Array>): void {
+    if (!this.#user.isAlive()) return
+    const file = this.#create(name)
+    for (const chunk of chunks) this.#append(name, file, chunk)
+    file.startSync()()
+  }
+
+  rename(from: string, to: string): Promise<void> {
+    return this.#perform(() => this.#listing.change({ file: this.#find(from), from, to }))
+  }
+
+  remove(name: string): Promise<void> {
+    return this.#perform(() => this.#listing.change({ file: this.#find(name), from: name }))
+  }
+
+  sync(): Promise<void> {
+    return this.#perform(this.#listing.startSync(), syncMsMax)
+  }
+
+  /** The effect happens halfway, so that a crash can come before it, or between it and its result. */
+  #perform<T>(effect: () => T, msMax = operationMsMax): Promise<T> {
+    const halfMs = (msMax * (1 + this.#disk.random.unit())) / 4
+    return new Promise((succeed, fail) => {
+      this.#user.after(halfMs, () => {
+        try {
+          const result = effect()
+          this.#user.after(halfMs, () => succeed(result))
+        } catch (error) {
+          this.#user.after(halfMs, () => fail(error))
+        }
+      })
+    })
+  }
+
+  #handle(name: string) {
+    let isOpen = true
+    const closed = (): never => {
+      throw this.#error('EBADF', name)
+    }
+    return {
+      use: <T>(effect: () => T, msMax?: number): Promise<T> => this.#perform(isOpen ? effect : closed, msMax),
+      close: (): Promise<void> => {
+        isOpen = false
+        return this.#perform(() => undefined)
+      },
+    }
+  }
+
+  #find(name: string): Content {
+    const file = this.#listing.files.get(name)
+    if (file === undefined) throw this.#error('ENOENT', name)
+    return file
+  }
+
+  #create(name: string): Content {
+    if (this.#listing.files.has(name)) throw this.#error('EEXIST', name)
+    if (this.#disk.isFull) throw this.#error('ENOSPC', name)
+    const file = new Content()
+    this.#listing.change({ file, to: name })
+    return file
+  }
+
+  #append(name: string, file: Content, bytes: Uint8Array): void {
+    if (!this.#disk.isFull || bytes.length === 0) return file.append(bytes)
+    file.append(bytes.subarray(0, this.#disk.random.below(bytes.length)))
+    throw this.#error('ENOSPC', name)
+  }
+
+  #error(code: keyof typeof errorTexts, name: string): Error {
+    return Object.assign(new Error(`${code}: ${errorTexts[code]}, '${join(this.path, name)}'`), { code })
+  }
+}
+
+const errorTexts = {
+  EBADF: 'bad file descriptor',
+  EEXIST: 'file already exists',
+  ENOENT: 'no such file or directory',
+  ENOSPC: 'no space left on device',
+}
+
+/** An atomic creation (only `to`), removal (only `from`) or rename. */
+interface NameChange {
+  readonly file: Content
+  readonly from?: string
+  readonly to?: string
+}
+
+/** The names in a directory. */
+class Listing {
+  /** What running processes see. */
+  files = new Map<string, Content>()
+  readonly #synced = new Map<string, Content>()
+  readonly #unsynced = new Set<NameChange>()
+
+  change(change: NameChange): void {
+    apply(change, this.files)
+    this.#unsynced.add(change)
+  }
+
+  /** Returns the function that completes the sync. Changes made in between aren't covered. */
+  startSync(): () => void {
+    const covered = [...this.#unsynced]
+    return () => {
+      for (const change of covered) if (this.#unsynced.delete(change)) apply(change, this.#synced)
+    }
+  }
+
+  /** Each change survives independently, so a removal can outlive the rename that preceded it. */
+  losePower(random: Random): void {
+    for (const change of this.#unsynced) if (happens(random, 0.5)) apply(change, this.#synced)
+    this.#unsynced.clear()
+    this.files = new Map(this.#synced)
+    for (const file of this.files.values()) file.losePower(random)
+  }
+}
+
+function apply({ file, from, to }: NameChange, files: Map<string, Content>): void {
+  if (from !== undefined && files.get(from) === file) files.delete(from)
+  if (to !== undefined) files.set(to, file)
+}
+
+/** The bytes of a file, independent of its name. */
+class Content {
+  size = 0
+  #syncedSize = 0
+  #bytes = new Uint8Array(0)
+
+  read(offset: number, length: number): Uint8Array {
+    return this.#bytes.slice(offset, Math.min(offset + length, this.size))
+  }
+
+  append(bytes: Uint8Array): void {
+    const size = this.size + bytes.length
+    if (size > this.#bytes.length) {
+      const grown = new Uint8Array(Math.max(size, 2 * this.#bytes.length))
+      grown.set(this.#bytes)
+      this.#bytes = grown
+    }
+    this.#bytes.set(bytes, this.size)
+    this.size = size
+  }
+
+  /** Returns the function that completes the sync. Bytes appended in between aren't covered. */
+  startSync(): () => void {
+    const { size } = this
+    return () => void (this.#syncedSize = Math.max(this.#syncedSize, size))
+  }
+
+  /** The unsynced tail is lost, cut or kept, and what remains of it may have a zero-filled hole. */
+  losePower(random: Random): void {
+    if (this.size === this.#syncedSize) return
+    const offsetFrom = (start: number): number => start + random.below(this.size - start + 1)
+    if (happens(random, 1 / 3)) this.size = this.#syncedSize
+    else if (happens(random, 1 / 2)) this.size = offsetFrom(this.#syncedSize)
+    if (happens(random, 1 / 2)) {
+      const start = offsetFrom(this.#syncedSize)
+      this.#bytes.fill(0, start, offsetFrom(start))
+    }
+    this.#syncedSize = this.size
+  }
+}
