@@ -23,8 +23,8 @@ const mapOptions = new OptionReader<SharedMapOptions>(['deletionMS'])
 /** Options of {@link SharedMap}. */
 export interface SharedMapOptions {
   /**
-   * How long a deletion holds, in milliseconds; default a day, and at least 10 seconds. A peer that was cut off for
-   * longer can bring the key back.
+   * How long peers remember that a key was deleted or has expired, in milliseconds; at least 10 seconds. A peer or disk
+   * that was away for longer can bring the key back. Default: one day, or 30 days for deletions with `persistShared`.
    */
   deletionMS?: number | undefined
 }
@@ -53,7 +53,7 @@ const takenOverBytes = headBytes - stampBytes + 2 + nameBytesMax
 /**
  * A map that all peers of a cluster share. Every peer can change it, and reads its own copy without asking the network.
  * Of several writes to a key the last one wins, on every peer. The content survives its writers, for as long as one
- * peer runs. See {@link Telepathine.map}.
+ * peer runs, and with the `persistShared` option it also survives a full restart. See {@link Telepathine.map}.
  *
  * `change` reports the changes of all peers, this one included.
  */

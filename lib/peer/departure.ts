@@ -111,18 +111,22 @@ export class Departure {
     this.#timeoutNamedAt = now
   }
 
-  /** The peer has stopped. `unconfirmed` are the peers that may lack some of its writes. */
-  ended(name: string, unconfirmed: readonly string[], reporter: Reporter): void {
+  /**
+   * The peer has stopped. `unconfirmed` are the peers that may lack some of its writes. If those are all on its disk,
+   * they are only delayed, which is no loss.
+   */
+  ended(name: string, unconfirmed: readonly string[], reporter: Reporter, areSaved = false): void {
     if (unconfirmed.length === 0) return
     const others = unconfirmed.length > namedMax ? ` and ${unconfirmed.length - namedMax} others` : ''
     const peers = unconfirmed.slice(0, namedMax).join(', ') + others
-    const cause = `${name} has stopped, but ${peers} did not confirm its last writes in time: they may lack some`
+    const effect = areSaved ? 'they may lack some until it restarts' : 'they may lack some'
+    const cause = `${name} has stopped, but ${peers} did not confirm its last writes in time: ${effect}`
     const remedy = 'raise the option timeoutMS of stop(), or check the network if they count as dead'
     const code = 'ERR_TIMEOUT'
     this.#error = new TelepathineError(code, `${cause}; ${remedy}`)
     const count = unconfirmed.length
     const isHeard = this.#timeoutNamedAt < Infinity
-    reporter.report({ code, subject: 'stop', cause, remedy, lost: 'writes', count, isHeard })
+    reporter.report({ code, subject: 'stop', cause, remedy, lost: areSaved ? undefined : 'writes', count, isHeard })
   }
 
   /** @throws TelepathineError `ERR_TIMEOUT` */

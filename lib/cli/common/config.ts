@@ -58,6 +58,10 @@ function adopt(command: Command, option: Option, value: unknown, source: string)
   const switched = isPair && typeof value === 'string' ? flag(unwrapped(value)) : value
   if (!isPair || typeof switched !== 'boolean') {
     command.setOptionValueWithSource(name, parse(option, value, source), source)
+  } else if (switched && option.defaultValue === undefined) {
+    throw new Error(
+      `${source}: option ${name} must be a value for ${option.flags}, or false, got ${JSON.stringify(value)}`,
+    )
   } else command.setOptionValueWithSource(name, switched && command.getOptionValue(name), source)
 }
 

@@ -2,9 +2,11 @@ import { constants, fsync, futimes, type Stats } from 'node:fs'
 import { chmod, lchown, lutimes, open } from 'node:fs/promises'
 import { promisify } from 'node:util'
 
-/** A new file whose content must survive a crash of the machine. The methods are those of a `FileHandle`. */
+/** A new file whose content must survive a crash of the machine. Most methods are those of a `FileHandle`. */
 export interface DurableFile {
   writeFile(data: string | Uint8Array): Promise<void>
+  /** Unlike `writeFile`, it doesn't split large data, so an exit cannot come between two parts. */
+  append(data: Uint8Array): Promise<void>
   chown(uid: number, gid: number): Promise<void>
   chmod(mode: number): Promise<void>
   utimes(accessedS: number, modifiedS: number): Promise<void>
@@ -14,21 +16,28 @@ export interface DurableFile {
   close(): Promise<void>
 }
 
+/** Whether the permission model of Node.js is enabled. */
+export function isRestricted(): boolean {
+  return 'permission' in process
+}
+
 /**
  * Creates a file. Use it instead of `open` wherever `sync` or attributes are needed: the permission model of Node.js
  * denies those on an open file, and the handles of Yarn's Plug'n'Play lack some.
  */
 export async function createDurable(path: string, flags: 'w' | 'wx', mode: number): Promise<DurableFile> {
   const { O_WRONLY, O_CREAT, O_TRUNC, O_EXCL, O_SYNC } = constants
-  const isRestricted = 'permission' in process
   const synchronous = O_WRONLY | O_CREAT | O_SYNC | (flags === 'w' ? O_TRUNC : O_EXCL)
-  const file = await open(path, isRestricted ? synchronous : flags, mode)
+  const file = await open(path, isRestricted() ? synchronous : flags, mode)
   const common = {
     writeFile: (data: string | Uint8Array) => file.writeFile(data),
+    append: async (data: Uint8Array) => {
+      for (let at = 0; at < data.length;) at += (await file.write(data, at, data.length - at)).bytesWritten
+    },
     stat: () => file.stat(),
     close: () => file.close(),
   }
-  if (isRestricted) {
+  if (isRestricted()) {
     return {
       ...common,
       chown: (uid, gid) => lchown(path, uid, gid),

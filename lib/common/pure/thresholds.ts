@@ -94,6 +94,17 @@ export const thresholds = {
   /** Most entries that are examined in one tick for release 1.1.0, so that none stalls the process. */
   copiedMax: 2_000,
 
+  // ---- persistence
+
+  /** A frame ends once its entries reach this size. Damage to a file loses whole frames. */
+  persistFrameBytes: 32 << 10,
+  /** About how much of a file is read or written in one turn of the event loop. */
+  persistChunkBytes: 128 << 10,
+  /** A file is compacted when it exceeds twice the size of its snapshot by this much. */
+  persistSlackBytes: 1 << 20,
+  /** Fewer changed keys are always appended, instead of being saved as a new snapshot. */
+  unsavedKeysMin: 16_384,
+
   // ---- calls
 
   /** First size of a table of calls; a power of two. */

@@ -1,5 +1,5 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
-import { encodeText, Writer } from '../wire/bytes.js'
+import { decodeText, encodeText, Writer } from '../wire/bytes.js'
 import { assert, changed } from '../../common/pure/checks.js'
 import { entryOverheadBytes } from '../config.js'
 import { Entry, Kind } from '../state/entry.js'
@@ -82,7 +82,7 @@ export class Table implements TimerOwner {
   size = 0
   /** Rises with each change, so that a result computed from all keys can be kept. */
   changes = 0
-  /** How long the deletions that this peer makes are kept. */
+  /** How long this peer remembers an expiry. Its deletions last as long, unless `persistShared` extends them. */
   deletionMs = deletionMsDefault
   /** Whether the store keeps the table when it is empty. */
   isPermanent = false
@@ -333,6 +333,14 @@ export class Table implements TimerOwner {
     for (const row of this.rows()) {
       if (this.authorAt(row) === former) this.#replace(row, { ...this.#writeAt(row), author })
     }
+  }
+
+  /** If the table holds this deletion, keeps it at least until the deadline of `write`. */
+  prolongDeletion(write: Write): void {
+    const row = this.find(decodeText(write.key, write.keyStart, write.keyEnd))
+    if (row < 0 || this.deadlineAt(row) >= write.deadline || compareWrites(write, this.#contenderAt(row)) !== 0) return
+    this.#replace(row, write)
+    this.#parts.changed(this, row, undefined)
   }
 
   /** The lifetime of a value has ended. */

@@ -1,13 +1,17 @@
-import { type Reporter, textOf } from '../../common/warnings.js'
+import { type Report, type Reporter, textOf } from '../../common/warnings.js'
 import { awaitEmptyConnections } from '../../net/tcp/exit-flush.js'
 
 /** What an exit loses: events or writes that were not sent, or that had no peer to go to. */
 export type ExitLoss = 'events' | 'writes' | 'unshared'
 
+export type ExitWarning = Pick<Report, 'cause' | 'detail' | 'remedy'>
+
 /** A peer whose events and writes an exit could lose. */
 export interface ExitingPeer {
   readonly name: string
   readonly reporter: Reporter
+  /** With `persistShared`. `saveAtExit` never throws. */
+  readonly persistence?: { saveAtExit(): ExitWarning | undefined } | undefined
   /**
    * Passes what waits to the system, and returns what is lost all the same. Calls no listener.
    *
@@ -30,10 +34,12 @@ export function unwatchExit(peer: ExitingPeer): void {
 
 /** Never throws: that would change the exit code, and skip the program's own hooks. */
 function onExit(): void {
+  const unsaved = [...peers].map((peer) => ({ peer, warning: peer.persistence?.saveAtExit() }))
   const names = new Set([...peers].map(({ name }) => name))
   const losses = [...peers].map((peer) => ({ peer, loss: flushAtExit(peer, names) }))
   attempt(awaitEmptyConnections)
-  for (const { peer, loss } of losses) if (loss !== undefined) attempt(() => warn(peer, loss))
+  for (const { peer, loss } of losses) if (loss !== undefined) attempt(() => warn(peer, warningOf(peer, loss)))
+  for (const { peer, warning } of unsaved) if (warning !== undefined) attempt(() => warn(peer, warning))
 }
 
 function attempt(step: () => void): void {
@@ -52,10 +58,9 @@ function flushAtExit(peer: ExitingPeer, exiting: ReadonlySet<string>): ExitLoss 
   }
 }
 
-function warn({ name, reporter }: ExitingPeer, loss: ExitLoss): void {
-  const code = 'ERR_STOPPED'
+function warningOf({ name }: ExitingPeer, loss: ExitLoss): ExitWarning {
   const unsent = `the process exits before ${name} has sent all its ${loss}`
-  const text = {
+  return {
     events: { cause: unsent, remedy: 'await peer.stop() first, or publish() of telepathine/pubsub' },
     writes: { cause: unsent, remedy: 'await peer.stop() first' },
     unshared: {
@@ -63,6 +68,10 @@ function warn({ name, reporter }: ExitingPeer, loss: ExitLoss): void {
       remedy: 'check that a seed runs and accepts this peer',
     },
   }[loss]
+}
+
+function warn({ reporter }: ExitingPeer, text: ExitWarning): void {
+  const code = 'ERR_STOPPED'
   reporter.report({ code, subject: 'exit', ...text, isHeard: true })
   // `emitWarning` waits for the next tick, which never comes.
   process.emit('warning', Object.assign(new Error(textOf(text)), { name: 'Warning', code }))

@@ -23,6 +23,7 @@ export const problemKinds = [
   'stall',
   'lag',
   'limit',
+  'disk',
   'queue',
   'push',
   'loss',

@@ -1,0 +1,107 @@
+import { randomBytes } from 'node:crypto'
+import { closeSync, constants, fsync, fsyncSync, mkdirSync, openSync, unlinkSync, writeFileSync } from 'node:fs'
+import { access, type FileHandle, mkdir, open, readdir, rename, stat, unlink } from 'node:fs/promises'
+import { dirname, join, resolve } from 'node:path'
+import { promisify } from 'node:util'
+import { codeOf } from '../thrown.js'
+import type { AppendableFile, Directory, ReadableFile } from './directory.js'
+import { createDurable, isRestricted } from './durable-file.js'
+
+const fileMode = 0o600
+const mkdirOptions = { recursive: true, mode: 0o700 } as const
+/** How Windows, some file systems and unreadable parents reject the sync of a directory. */
+const unsupportedCodes: ReadonlySet<unknown> = new Set(['EACCES', 'EBADF', 'EINVAL', 'EISDIR', 'ENOTSUP', 'EPERM'])
+
+/** A {@link Directory} in the file system. */
+export class RealDirectory implements Directory {
+  readonly path: string
+
+  constructor(path: string) {
+    this.path = resolve(path)
+  }
+
+  uniqueId(): string {
+    return randomBytes(8).toString('hex')
+  }
+
+  async prepare(): Promise<void> {
+    const firstCreated = await mkdir(this.path, mkdirOptions)
+    await access(this.path, constants.W_OK)
+    if (firstCreated === undefined) return
+    for (let path = this.path; path.startsWith(firstCreated); path = dirname(path)) await syncDirectory(dirname(path))
+  }
+
+  list(): Promise<string[]> {
+    return readdir(this.path)
+  }
+
+  async sizeOf(name: string): Promise<number> {
+    return (await stat(join(this.path, name))).size
+  }
+
+  async open(name: string): Promise<ReadableFile> {
+    const path = join(this.path, name)
+    // Opening a named pipe would block.
+    if (!(await stat(path)).isFile()) throw new Error(`${path} is not a regular file`)
+    const file = await open(path)
+    try {
+      const { size } = await file.stat()
+      return { size, read: (offset, length) => readRange(file, offset, length), close: () => file.close() }
+    } catch (error) {
+      await file.close()
+      throw error
+    }
+  }
+
+  create(name: string): Promise<AppendableFile> {
+    return createDurable(join(this.path, name), 'wx', fileMode)
+  }
+
+  writeSync(name: string, chunks: Iterable<Uint8Array>): void {
+    const path = join(this.path, name)
+    mkdirSync(this.path, mkdirOptions)
+    const fd = openSync(path, 'wx', fileMode)
+    try {
+      for (const chunk of chunks) writeFileSync(fd, chunk)
+      if (!isRestricted()) fsyncSync(fd)
+    } catch (error) {
+      unlinkSync(path)
+      throw error
+    } finally {
+      closeSync(fd)
+    }
+  }
+
+  rename(from: string, to: string): Promise<void> {
+    return rename(join(this.path, from), join(this.path, to))
+  }
+
+  remove(name: string): Promise<void> {
+    return unlink(join(this.path, name))
+  }
+
+  sync(): Promise<void> {
+    return syncDirectory(this.path)
+  }
+}
+
+async function readRange(file: FileHandle, offset: number, length: number): Promise<Uint8Array> {
+  const bytes = new Uint8Array(length)
+  let filled = 0
+  while (filled < length) {
+    const { bytesRead } = await file.read(bytes, filled, length - filled, offset + filled)
+    if (bytesRead === 0) break
+    filled += bytesRead
+  }
+  return bytes.subarray(0, filled)
+}
+
+async function syncDirectory(path: string): Promise<void> {
+  if (isRestricted()) return
+  try {
+    const directory = await open(path)
+    await promisify(fsync)(directory.fd).finally(() => directory.close())
+  } catch (error) {
+    if (!unsupportedCodes.has(codeOf(error))) throw error
+  }
+}

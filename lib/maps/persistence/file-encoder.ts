@@ -1,0 +1,74 @@
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { rowsOf } from '../../gossip/state/numbering.js'
+import { isMapOrCounter, type TableStore } from '../../gossip/tables/store.js'
+import { EntryEncoder } from '../../gossip/tables/stream.js'
+import { Writer } from '../../gossip/wire/bytes.js'
+import type { SharingPeer } from '../shared-tables.js'
+import { type Metadata, writeFrame } from './frames.js'
+import type { Rows } from './unsaved-keys.js'
+
+export type SavingPeer = Pick<SharingPeer, 'name' | 'gossip' | 'clock'>
+
+/** Produces the content of one file as chunks of whole frames. The tables may change between two chunks. */
+export class FileEncoder {
+  /** The size of all chunks so far. */
+  bytes = 0
+  readonly #peer: SavingPeer
+  readonly #id: Pick<Metadata, 'run' | 'file'>
+
+  constructor(peer: SavingPeer, id: Pick<Metadata, 'run' | 'file'>) {
+    this.#peer = peer
+    this.#id = id
+  }
+
+  snapshot(): Iterable<Uint8Array> {
+    return this.#chunks(allRows(this.#peer.gossip.tables), { complete: true })
+  }
+
+  /** Yields a frame even without rows, which records that the peer is still running. */
+  changes(rows: Rows): Iterable<Uint8Array> {
+    return this.#chunks(rows, {})
+  }
+
+  *#chunks(rows: Rows, lastFrame: Pick<Metadata, 'complete'>): Iterable<Uint8Array> {
+    const [chunk, entries] = [new Writer(), new Writer()]
+    let frame = this.#startFrame()
+    for (const [table, tableRows] of rows) {
+      for (const row of tableRows) {
+        frame.encoder.write(entries, table, row, frame.now)
+        if (entries.length < thresholds.persistFrameBytes) continue
+        crossings.persistFrameBytes++
+        writeFrame(chunk, this.bytes + chunk.length, frame.metadata, entries.take())
+        if (chunk.length >= thresholds.persistChunkBytes) {
+          crossings.persistChunkBytes++
+          yield this.#take(chunk)
+        }
+        frame = this.#startFrame()
+      }
+    }
+    writeFrame(chunk, this.bytes + chunk.length, { ...frame.metadata, ...lastFrame }, entries.take())
+    yield this.#take(chunk)
+  }
+
+  #startFrame(): { encoder: EntryEncoder; now: number; metadata: Metadata } {
+    const { name, gossip, clock } = this.#peer
+    gossip.signWrites()
+    const now = clock.now()
+    const times = { now: Math.floor(now), wall: Math.floor(clock.wall()) }
+    const { cluster } = gossip.view.config
+    const metadata = { cluster, ...this.#id, ...times, signed: gossip.tables.isSigned || undefined }
+    return { encoder: new EntryEncoder(name), now, metadata }
+  }
+
+  #take(chunk: Writer): Uint8Array {
+    this.bytes += chunk.length
+    return chunk.take()
+  }
+}
+
+/** Omits tables and keys that are added meanwhile, so that a snapshot finishes however fast the program writes. */
+function* allRows(store: TableStore): Rows {
+  for (const table of Array.from(store.all())) {
+    if (isMapOrCounter(table.prefix)) yield [table, rowsOf(table, { withLater: false })]
+  }
+}

@@ -1,0 +1,66 @@
+/**
+ * Lets processes share a directory without locks. Each appends to its own file, and removes another file only after it
+ * has saved that file's content itself. A writer checks after each sync that its file still has its name, and writes a
+ * new one if not.
+ */
+import type { Directory, ReadableFile } from '../../common/disk/directory.js'
+import { codeOf } from '../../common/thrown.js'
+
+export function newName(directory: Directory): string {
+  return `${directory.uniqueId()}.shared`
+}
+
+export function isDataFile(name: string): boolean {
+  return /^[\da-f]{16}\.shared$/.test(name)
+}
+
+/** Whether a file looks like a renamed data file. Hidden files are not, as macOS adds one to each file it copies. */
+export function isMisnamed(name: string): boolean {
+  return /^[^.].*\.shared$/is.test(name) && !isDataFile(name)
+}
+
+/** The name under which a damaged file is kept. It is not loaded again. */
+export function damagedName(name: string): string {
+  return name.replace(/shared$/, 'damaged')
+}
+
+export function ignoreMissing(error: unknown): undefined {
+  if (codeOf(error) !== 'ENOENT') throw error
+}
+
+/** Undefined if the file doesn't exist. */
+export function sizeIfPresent(directory: Directory, name: string): Promise<number | undefined> {
+  return directory.sizeOf(name).catch(ignoreMissing)
+}
+
+export type OpenFiles = ReadonlyMap<string, ReadableFile>
+
+/** Opens the data files that pass `filter`. Without one, they hold everything that was saved before the call. */
+export async function openFiles(directory: Directory, filter = isDataFile): Promise<OpenFiles> {
+  for (let previous = ''; ;) {
+    const names = (await directory.list()).filter(filter).sort()
+    const files = new Map<string, ReadableFile>()
+    try {
+      for (const name of names) files.set(name, await directory.open(name))
+      return files
+    } catch (error) {
+      await closeFiles(files)
+      // A missing file's content has moved to another file. If it is still listed, it is a dangling link.
+      if (codeOf(error) !== 'ENOENT' || names.join() === previous) throw error
+      previous = names.join()
+    }
+  }
+}
+
+export async function closeFiles(files: OpenFiles): Promise<void> {
+  await Promise.allSettled(Array.from(files.values(), (file) => file.close()))
+}
+
+/** Removes a file, or renames it to `keptAs`, unless its writer has appended to it since it had `size` bytes. */
+export async function retire(directory: Directory, name: string, size: number, keptAs?: string): Promise<void> {
+  // A write before the rename shows in the size. After a later one, the writer notices that its file is gone.
+  const claimed = newName(directory)
+  await directory.rename(name, claimed)
+  if ((await directory.sizeOf(claimed)) !== size) return
+  await (keptAs === undefined ? directory.remove(claimed) : directory.rename(claimed, keptAs))
+}

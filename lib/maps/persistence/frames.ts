@@ -1,0 +1,120 @@
+/**
+ * The file format of `persistShared`, which ALGORITHM.md specifies. A file is a sequence of frames, each of which can
+ * be read without the others:
+ *
+ *     length (4 bytes)  length check (4)  checksum (4)  metadata as JSON  entries as in a repair
+ *
+ * Later formats must start with such a frame too, so that this release can reject them.
+ */
+import { formatFault, formatOf } from '../../common/disk/stored.js'
+import { mix32, sumBytes, sumStart } from '../../common/pure/hash.js'
+import { Malformed, Reader, Writer } from '../../gossip/wire/bytes.js'
+
+export const headerBytes = 12
+/** Leaves room for the highest `maxValueBytes`. */
+const bodyBytesMax = 2 ** 30 + 2 ** 20
+const metadataBytesMax = 64 << 10
+
+/** The field names are part of the format. */
+export interface Metadata {
+  readonly cluster: string
+  /** Identifies one run of a peer, from its start to its stop. */
+  readonly run: string
+  /** Numbers the files of the run. */
+  readonly file: number
+  /** The run's monotonic time, from which the lifetimes of the entries count. */
+  readonly now: number
+  /** Unix time. */
+  readonly wall: number
+  /** Whether the entries have proofs. */
+  readonly signed?: true | undefined
+  /** Marks the last frame of a snapshot. */
+  readonly complete?: true | undefined
+}
+
+/** An intact frame. `start` and `end` are the offsets of its entries in the file. */
+export interface Frame {
+  readonly metadata: Metadata
+  readonly start: number
+  readonly end: number
+}
+
+/** Writes a frame that is only valid at `offset` in its file. */
+export function writeFrame(writer: Writer, offset: number, metadata: Metadata, entries: Uint8Array): void {
+  const json = new Writer()
+  json.text(JSON.stringify({ ...formatOf('shared data'), ...metadata }))
+  const prefix = json.take()
+  const length = prefix.length + entries.length
+  writer.u32(length)
+  writer.u32(lengthCheck(length, offset))
+  writer.u32(sumBytes(sumBytes(sumStart, prefix), entries))
+  writer.raw(prefix)
+  writer.raw(entries)
+}
+
+/** Covers the offset, so that a search for the next frame ignores frames that are embedded in a value. */
+function lengthCheck(length: number, offset: number): number {
+  return mix32(length ^ ~offset)
+}
+
+/** Finds the intact frames of a file, one chunk at a time. It takes linear time and never throws. */
+export class FrameScanner {
+  /** Where the next chunk must start. */
+  offset = 0
+  /** The minimum size of the next chunk. */
+  neededBytes = headerBytes
+  readonly #fileBytes: number
+  #intactBytes = 0
+
+  constructor(fileBytes: number) {
+    this.#fileBytes = fileBytes
+  }
+
+  get isDone(): boolean {
+    return this.offset + this.neededBytes > this.#fileBytes
+  }
+
+  get isIntact(): boolean {
+    return this.#intactBytes === this.#fileBytes
+  }
+
+  /** Also returns frames of other formats, so call `checkFormat` before using their metadata. */
+  scan(chunk: Uint8Array): Frame[] {
+    const frames: Frame[] = []
+    const base = this.offset
+    const reader = new Reader(chunk)
+    this.neededBytes = headerBytes
+    for (; reader.left >= headerBytes; reader.at = this.offset - base) {
+      const length = reader.u32()
+      if (reader.u32() !== lengthCheck(length, this.offset) || length > bodyBytesMax) {
+        this.offset++
+        continue
+      }
+      const checksum = reader.u32()
+      if (length > reader.left) {
+        this.neededBytes += length
+        break
+      }
+      this.offset += headerBytes + length
+      const body = new Reader(chunk, reader.at, reader.at + length)
+      const metadata = checksum === sumBytes(sumStart, chunk, body.at, body.end) ? readMetadata(body) : undefined
+      if (metadata === undefined) continue
+      this.#intactBytes += headerBytes + length
+      frames.push({ metadata, start: base + body.at, end: this.offset })
+    }
+    return frames
+  }
+}
+
+function readMetadata(body: Reader): Metadata | undefined {
+  try {
+    const metadata = Object(JSON.parse(body.rareText(metadataBytesMax))) as Metadata
+    const { cluster, run, file, now, wall } = metadata
+    const isValid =
+      typeof cluster === 'string' && typeof run === 'string' && [file, now, wall].every(Number.isSafeInteger)
+    return isValid || formatFault('shared data', metadata) !== undefined ? metadata : undefined
+  } catch (error) {
+    if (error instanceof Malformed || error instanceof SyntaxError) return undefined
+    throw error
+  }
+}

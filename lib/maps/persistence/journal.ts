@@ -1,0 +1,129 @@
+import type { AppendableFile, Directory } from '../../common/disk/directory.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { FileEncoder, type SavingPeer } from './file-encoder.js'
+import { ignoreMissing, isDataFile, newName, sizeIfPresent } from './files.js'
+import type { UnsavedKeys } from './unsaved-keys.js'
+
+/** Loading a frame takes about as long as loading this many bytes of entries. */
+const frameCostBytes = 512
+
+interface CurrentFile {
+  readonly name: string
+  readonly handle: AppendableFile
+  readonly encoder: FileEncoder
+  /** The size of the snapshot in the file, and that of the tables when it was taken. */
+  readonly snapshotBytes: number
+  readonly tableBytes: number
+  appends: number
+}
+
+/** Writes the files of one run: a snapshot followed by changed keys. Asynchronous calls must not overlap. */
+export class Journal {
+  readonly #peer: SavingPeer
+  readonly #directory: Directory
+  readonly #run: string
+  #fileCount = 0
+  #current: CurrentFile | undefined
+  /** Earlier files of this run, which the next snapshot replaces. */
+  readonly #superseded: string[] = []
+
+  constructor(peer: SavingPeer, directory: Directory) {
+    this.#peer = peer
+    this.#directory = directory
+    this.#run = directory.uniqueId()
+  }
+
+  get fileName(): string | undefined {
+    return this.#current?.name
+  }
+
+  /** Whether the file has doubled, or most of its data is gone. */
+  get isOversized(): boolean {
+    if (this.#current === undefined) return false
+    const { encoder, appends, snapshotBytes, tableBytes } = this.#current
+    const liveBytes = snapshotBytes * Math.min(1, (1 + this.#peer.gossip.tables.bytes) / (1 + tableBytes))
+    return encoder.bytes + appends * frameCostBytes > 2 * liveBytes + thresholds.persistSlackBytes
+  }
+
+  /** Resolves once the changes are on the disk. After a failure, the next call writes a snapshot. */
+  async save(changes: UnsavedKeys): Promise<void> {
+    try {
+      if (this.isOversized) crossings.persistSlackBytes++
+      else if (await this.#append(changes)) return
+      do await this.#writeSnapshot()
+      while (!(await this.#stillExists()))
+      await this.#removeSuperseded()
+    } catch (error) {
+      // After a failed sync, the system may have dropped the pages and still report the next sync as successful.
+      await this.close()
+      throw error
+    }
+  }
+
+  /** Returns false if a snapshot is needed. */
+  async #append(changes: UnsavedKeys): Promise<boolean> {
+    const file = this.#current
+    if (file === undefined || changes.needsSnapshot) return false
+    await writeAndSync(file.handle, file.encoder.changes(changes.rows()))
+    file.appends++
+    return !changes.needsSnapshot && this.#stillExists()
+  }
+
+  /** Another process may have removed the file without seeing its latest frames; see `files.ts`. */
+  async #stillExists(): Promise<boolean> {
+    return this.#current !== undefined && (await sizeIfPresent(this.#directory, this.#current.name)) !== undefined
+  }
+
+  async #writeSnapshot(): Promise<void> {
+    const directory = this.#directory
+    await this.close()
+    await directory.prepare()
+    const name = newName(directory)
+    // The first file appears atomically, so that a directory without a complete snapshot is always a damaged one.
+    const draft = (await directory.list()).some(isDataFile) ? name : `${name}.tmp`
+    const handle = await directory.create(draft)
+    const encoder = this.#nextEncoder()
+    const tableBytes = this.#peer.gossip.tables.bytes
+    try {
+      await writeAndSync(handle, encoder.snapshot())
+      if (draft !== name) await directory.rename(draft, name)
+    } catch (error) {
+      await Promise.allSettled([handle.close(), directory.remove(draft)])
+      throw error
+    }
+    this.#current = { name, handle, encoder, snapshotBytes: encoder.bytes, tableBytes, appends: 0 }
+    await directory.sync()
+  }
+
+  async #removeSuperseded(): Promise<void> {
+    if (this.#superseded.length === 0) return
+    for (const name of this.#superseded.splice(0)) await this.#directory.remove(name).catch(ignoreMissing)
+    await this.#directory.sync()
+  }
+
+  /** Saves synchronously. It uses a new file, because a write to the current one may be in flight. */
+  saveAtExit(batches: readonly UnsavedKeys[] | 'everything'): void {
+    const encoder = this.#nextEncoder()
+    const appended = batches === 'everything' ? [] : batches.flatMap((batch) => [...encoder.changes(batch.rows())])
+    const needsSnapshot = batches === 'everything' || batches.some((batch) => batch.needsSnapshot)
+    this.#directory.writeSync(newName(this.#directory), needsSnapshot ? this.#nextEncoder().snapshot() : appended)
+  }
+
+  /** Never rejects. */
+  async close(): Promise<void> {
+    const file = this.#current
+    if (file === undefined) return
+    this.#current = undefined
+    this.#superseded.push(file.name)
+    await file.handle.close().catch(() => undefined)
+  }
+
+  #nextEncoder(): FileEncoder {
+    return new FileEncoder(this.#peer, { run: this.#run, file: this.#fileCount++ })
+  }
+}
+
+async function writeAndSync(file: AppendableFile, chunks: Iterable<Uint8Array>): Promise<void> {
+  for (const chunk of chunks) await file.append(chunk)
+  await file.sync()
+}

@@ -1,0 +1,120 @@
+import { join } from 'node:path'
+import type { Directory } from '../../common/disk/directory.js'
+import { whyUnwritable } from '../../common/disk/unwritable.js'
+import { TelepathineError } from '../../common/errors.js'
+import { codeOf, reasonOf } from '../../common/thrown.js'
+import type { Report } from '../../common/warnings.js'
+import { persistentDeletionMs } from '../shared-tables.js'
+import * as files from './files.js'
+import * as reports from './reports.js'
+import { restore, type RestoreTarget } from './restore.js'
+import { SavedFile } from './saved-file.js'
+
+export interface LoaderParts extends RestoreTarget {
+  readonly directory: Directory
+  readonly cluster: string
+  readonly warn: (report: Report) => void
+}
+
+/** A file whose content is in the tables. */
+interface MergedFile {
+  readonly name: string
+  readonly size: number
+  readonly isDamaged: boolean
+}
+
+/** Merges the files of other runs, and removes them once this run has saved their content. */
+export class Loader {
+  readonly #parts: LoaderParts
+  readonly #directory: Directory
+  readonly #warn: (report: Report) => void
+  #merged: MergedFile[] = []
+  /** The size of each file at the previous {@link Loader.loadAbandoned}. */
+  #sizes = new Map<string, number | undefined>()
+
+  constructor(parts: LoaderParts) {
+    this.#parts = parts
+    this.#directory = parts.directory
+    this.#warn = parts.warn
+  }
+
+  /** @throws TelepathineError `ERR_OPTION` for an unusable directory, a newer format or another cluster's data */
+  async loadAll(): Promise<void> {
+    const directory = this.#directory
+    try {
+      await directory.prepare()
+    } catch (cause) {
+      // The directory doesn't exist yet, so there is nothing to load. Saving will report the full disk.
+      if (codeOf(cause) === 'ENOSPC' || codeOf(cause) === 'EDQUOT') return
+      const text = `option persistShared must be a writable directory, got ${directory.path}: ${whyUnwritable(cause)}`
+      throw new TelepathineError('ERR_OPTION', text, { cause })
+    }
+    try {
+      for (const name of await directory.list())
+        if (files.isMisnamed(name)) this.#warn(reports.misnamed(this.#pathOf(name)))
+      const loaded = await this.#load(files.isDataFile)
+      const isIncomplete = !loaded.some((file) => file.hasSnapshot)
+      this.#merged = loaded.map(({ name, size, isDamaged }) => ({ name, size, isDamaged: isDamaged || isIncomplete }))
+    } catch (cause) {
+      if (cause instanceof TelepathineError) throw cause
+      const text = `option persistShared must be a readable directory, got ${directory.path}: ${reasonOf(cause)}`
+      throw new TelepathineError('ERR_OPTION', text, { cause })
+    }
+  }
+
+  /**
+   * Merges the files that haven't grown since the previous call, such as the old process's after a rolling deploy. If
+   * they stayed until the next start, they could outlive the tombstones of their keys. Never rejects.
+   */
+  async loadAbandoned(ownName: string | undefined): Promise<void> {
+    const previous = this.#sizes
+    this.#sizes = new Map()
+    const sizes = this.#sizes
+    try {
+      for (const name of await this.#directory.list()) {
+        if (files.isDataFile(name) && name !== ownName)
+          sizes.set(name, await files.sizeIfPresent(this.#directory, name))
+      }
+      const loaded = await this.#load((name) => previous.has(name) && previous.get(name) === sizes.get(name))
+      this.#merged = loaded.map(({ name, size, isDamaged }) => ({ name, size, isDamaged }))
+    } catch (error) {
+      if (codeOf(error) !== 'ENOENT') this.#warn(reports.cleanupFailed(this.#directory.path, error))
+    }
+  }
+
+  async #load(filter: (name: string) => boolean): Promise<SavedFile[]> {
+    const { cluster, clock } = this.#parts
+    const handles = await files.openFiles(this.#directory, filter)
+    const loaded = Array.from(handles, ([name, handle]) => new SavedFile(name, handle))
+    try {
+      for (const file of loaded) await file.scan(this.#pathOf(file.name), cluster)
+      await restore(loaded, this.#parts)
+    } finally {
+      await files.closeFiles(handles)
+    }
+    for (const { name, latest } of loaded) {
+      if (latest && clock.wall() - latest.wall >= persistentDeletionMs) this.#warn(reports.outdated(this.#pathOf(name)))
+    }
+    return loaded
+  }
+
+  /** Call it after each attempt to save. Reports damaged files, and removes those that were saved. Never rejects. */
+  async cleanUp({ isSaved }: { isSaved: boolean }): Promise<void> {
+    const merged = isSaved ? this.#merged.splice(0) : this.#merged
+    const failed = (error: unknown): void => this.#warn(reports.cleanupFailed(this.#directory.path, error))
+    for (const file of merged) await this.#cleanUp(file, isSaved).catch(files.ignoreMissing).catch(failed)
+    if (isSaved && merged.length > 0) await this.#directory.sync().catch(failed)
+  }
+
+  async #cleanUp({ name, size, isDamaged }: MergedFile, isSaved: boolean): Promise<void> {
+    // A file that has grown is in use, and may have looked damaged only because a write was in flight.
+    if ((await this.#directory.sizeOf(name)) !== size) return
+    const keptAs = isDamaged ? files.damagedName(name) : undefined
+    if (keptAs !== undefined) this.#warn(reports.damaged(this.#pathOf(name), keptAs))
+    if (isSaved) await files.retire(this.#directory, name, size, keptAs)
+  }
+
+  #pathOf(name: string): string {
+    return join(this.#directory.path, name)
+  }
+}

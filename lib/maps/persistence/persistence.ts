@@ -1,0 +1,281 @@
+/** The `persistShared` option: decides when maps and counters are loaded and saved, and reports failures. */
+import { offAbort, onAbort } from '../../common/async/abort.js'
+import { outsideRequest } from '../../common/async/context.js'
+import { Semaphore } from '../../common/async/semaphore.js'
+import type { Directory } from '../../common/disk/directory.js'
+import { RealDirectory } from '../../common/disk/real-directory.js'
+import { codeOf } from '../../common/thrown.js'
+import type { Report } from '../../common/warnings.js'
+import { isMapOrCounter, type TableStore } from '../../gossip/tables/store.js'
+import type { Table } from '../../gossip/tables/table.js'
+import type { ExitWarning } from '../../peer/events/exit-hook.js'
+import type { Problems } from '../../peer/health/problems.js'
+import type { SharingPeer } from '../shared-tables.js'
+import { counterGrowthWarning } from './counter-growth.js'
+import { Journal } from './journal.js'
+import { Loader } from './loader.js'
+import * as reports from './reports.js'
+import { UnsavedKeys } from './unsaved-keys.js'
+
+/** Minimum time between two automatic saves. */
+const saveIntervalMs = 100
+const retryMs = 5_000
+/** An idle peer still appends a frame this often, because tombstones age only while it runs. */
+const heartbeatMs = 60_000
+/** A file that doesn't grow for this long has no writer. If it does have one, that only costs it a snapshot. */
+const abandonedMs = 2 * heartbeatMs
+
+/** What exists from a successful load until the peer has stopped. */
+interface Run {
+  readonly loader: Loader
+  readonly journal: Journal
+}
+
+export class Persistence {
+  readonly #peer: SharingPeer
+  readonly #problems: Problems
+  readonly #store: TableStore
+  readonly #directory: Directory
+  /** Serializes all asynchronous use of the directory. */
+  readonly #lock = new Semaphore({ holdersMax: 1 })
+  #run: Run | undefined
+  /** Whether saves are scheduled: from `started` until `close`. */
+  #isRunning = false
+  /** Whether the tables are changing because of a file. */
+  #isMerging = false
+  #unsaved: UnsavedKeys
+  /** The keys of the save in flight. */
+  #saving: UnsavedKeys | undefined
+  /** A save that hasn't started yet, so it will include any write made now. */
+  #queuedSave: Promise<Error | undefined> | undefined
+  /** Why the latest save failed. */
+  #failure: Error | undefined
+  #reportedFailure: Error | undefined
+  /** Warnings wait until the peer runs, because only then are they listed as problems. */
+  readonly #warnings: Report[] = []
+  #timer: { readonly at: number; readonly cancel: () => void } | undefined
+  #earliestSaveAt = -Infinity
+  #maintenanceAt = Infinity
+
+  constructor(peer: SharingPeer, problems: Problems, path: string) {
+    this.#peer = peer
+    this.#problems = problems
+    this.#store = peer.gossip.tables
+    this.#directory = peer.clock.simulated?.directory(path) ?? new RealDirectory(path)
+    this.#unsaved = new UnsavedKeys(this.#store)
+    this.#store.markUnsaved = (table, row) => this.#changed(table, row)
+    peer.gossip.lastWrites.areTablesSaved = true
+  }
+
+  // ---- startup and shutdown
+
+  /**
+   * Merges the directory's files and replaces them with one. It continues if `signal` aborts, so that the writes made
+   * before a cancelled start are saved too.
+   *
+   * @throws TelepathineError `ERR_OPTION` for an unusable directory, a newer format or another cluster's data
+   */
+  async open(signal: AbortSignal): Promise<void> {
+    const opened = this.#lock.run(() => this.#open())
+    const cancelled = (): void => void this.#awaited(opened)
+    if (signal.aborted) cancelled()
+    else onAbort(signal, cancelled)
+    try {
+      await opened
+    } catch (error) {
+      if (signal.aborted && !this.#isSaved) this.#warnings.push(reports.unsavedAtStop(this.#peer.name, error))
+      throw error
+    } finally {
+      offAbort(signal, cancelled)
+    }
+  }
+
+  async #open(): Promise<void> {
+    const loader = new Loader({
+      directory: this.#directory,
+      cluster: this.#peer.gossip.view.config.cluster,
+      store: this.#store,
+      clock: this.#peer.clock,
+      apply: (merge) => this.#applyFrame(merge),
+      warn: (report) => this.#warnings.push(report),
+    })
+    await loader.loadAll()
+    const run = { loader, journal: new Journal(this.#peer, this.#directory) }
+    // Early writes stay in `#unsaved`, to be saved again once they have the peer's final name and its signature.
+    await this.#write(run, new UnsavedKeys(this.#store))
+    this.#run = run
+    this.#checkCounters()
+  }
+
+  #applyFrame(merge: () => void): void {
+    this.#isMerging = true
+    try {
+      merge()
+    } finally {
+      this.#isMerging = false
+    }
+    this.#peer.host.kick()
+  }
+
+  started(): void {
+    const now = this.#peer.clock.now()
+    this.#isRunning = true
+    this.#reportedFailure = undefined
+    this.#earliestSaveAt = now
+    this.#maintenanceAt = now + abandonedMs
+    this.#scheduleNext()
+    this.#reportWarnings()
+  }
+
+  /** Saves once more, and reports a loss if that fails. Never rejects. */
+  async close(): Promise<void> {
+    this.#isRunning = false
+    this.#cancelTimer()
+    await this.#awaited(this.#lock.run(() => this.#close()))
+    this.#reportWarnings()
+  }
+
+  async #close(): Promise<void> {
+    const run = this.#run
+    if (run === undefined) return
+    await this.#saveChanges(run)
+    await run.journal.close()
+    this.#run = undefined
+    if (this.#failure !== undefined) this.#warnings.push(reports.unsavedAtStop(this.#peer.name, this.#failure.cause))
+  }
+
+  /** Returns a warning if something could not be saved. Never throws. */
+  saveAtExit(): ExitWarning | undefined {
+    if (this.#isSaved) return undefined
+    // The directory hasn't been checked yet, and may belong to another cluster.
+    if (this.#run === undefined) return reports.unsavedAtExit(this.#peer.name)
+    const batches = this.#saving === undefined ? [this.#unsaved] : [this.#saving, this.#unsaved]
+    try {
+      this.#run.journal.saveAtExit(this.#failure === undefined ? batches : 'everything')
+      return undefined
+    } catch (error) {
+      return reports.unsavedAtExit(this.#peer.name, error)
+    }
+  }
+
+  // ---- saving
+
+  /** Resolves once all changes so far are on the disk. `ready` waits for the start, and rejects after a stop. */
+  async flush(ready: () => Promise<unknown>): Promise<void> {
+    if (this.#isSaved) return
+    if (this.#isRunning) {
+      const saved = this.#queueSave()
+      void this.#awaited(saved)
+      const failure = await saved
+      if (failure !== undefined) throw failure
+      return
+    }
+    try {
+      await ready()
+    } catch (error) {
+      // The final save may be in flight.
+      await this.#lock.run(() => Promise.resolve())
+      if (!this.#isSaved) throw this.#failure ?? error
+    }
+    await this.flush(ready)
+  }
+
+  get #isSaved(): boolean {
+    return this.#unsaved.isEmpty && (this.#saving?.isEmpty ?? true) && this.#failure === undefined
+  }
+
+  #changed(table: Table, row: number): void {
+    // What the start loads goes into the first snapshot.
+    const isLoaded = this.#run === undefined && this.#isMerging
+    if (isLoaded || !isMapOrCounter(table.prefix)) return
+    this.#unsaved.add(table, row)
+    this.#schedule(this.#earliestSaveAt)
+  }
+
+  #scheduleNext(): void {
+    const isIdle = this.#isSaved && this.#run?.journal.isOversized !== true
+    this.#schedule(isIdle ? this.#peer.clock.now() + heartbeatMs : this.#earliestSaveAt)
+  }
+
+  #schedule(at: number): void {
+    if (at >= (this.#timer?.at ?? Infinity) || !this.#isRunning) return
+    const { clock } = this.#peer
+    this.#cancelTimer()
+    this.#timer = { at, cancel: clock.after(Math.max(0, at - clock.now()), () => void this.#queueSave()) }
+  }
+
+  #cancelTimer(): void {
+    this.#timer?.cancel()
+    this.#timer = undefined
+  }
+
+  /** Concurrent callers share one save. Resolves with its error, if any. */
+  #queueSave(): Promise<Error | undefined> {
+    const run = this.#run as Run
+    return (this.#queuedSave ??= outsideRequest(() => this.#lock.run(() => this.#save(run))))
+  }
+
+  async #save(run: Run): Promise<Error | undefined> {
+    const { clock } = this.#peer
+    this.#cancelTimer()
+    this.#earliestSaveAt = Infinity
+    await this.#maintainIfDue(run)
+    this.#queuedSave = undefined
+    await this.#saveChanges(run)
+    this.#earliestSaveAt = clock.now() + (this.#failure === undefined ? saveIntervalMs : retryMs)
+    this.#scheduleNext()
+    this.#reportWarnings()
+    this.#reportFailure()
+    return this.#failure
+  }
+
+  async #maintainIfDue({ loader, journal }: Run): Promise<void> {
+    const { clock } = this.#peer
+    if (clock.now() < this.#maintenanceAt || this.#failure !== undefined) return
+    this.#maintenanceAt = clock.now() + abandonedMs
+    await loader.loadAbandoned(journal.fileName)
+    this.#checkCounters()
+  }
+
+  async #saveChanges(run: Run): Promise<void> {
+    this.#saving = this.#unsaved
+    this.#unsaved = new UnsavedKeys(this.#store)
+    await this.#write(run, this.#saving)
+    this.#saving = undefined
+  }
+
+  async #write({ journal, loader }: Run, changes: UnsavedKeys): Promise<void> {
+    try {
+      await journal.save(changes)
+      this.#failure = undefined
+    } catch (cause) {
+      this.#failure = reports.saveError(this.#directory.path, cause)
+    }
+    await loader.cleanUp({ isSaved: this.#failure === undefined })
+  }
+
+  /** Lets a simulation advance while the program awaits the disk. Resolves when `work` has settled, or in a crash. */
+  #awaited(work: Promise<unknown>): Promise<void> {
+    const settled = Promise.allSettled([work]).then(() => undefined)
+    return this.#peer.clock.awaited?.(settled) ?? settled
+  }
+
+  // ---- reporting
+
+  #checkCounters(): void {
+    const warning = counterGrowthWarning(this.#store)
+    if (warning !== undefined) this.#warnings.push(warning)
+  }
+
+  #reportWarnings(): void {
+    for (const warning of this.#warnings.splice(0)) this.#peer.reporter.report(warning)
+  }
+
+  #reportFailure(): void {
+    const [failure, previous] = [this.#failure, this.#reportedFailure]
+    this.#reportedFailure = failure
+    if (failure === undefined) return
+    this.#problems.report(reports.failingDisk(this.#directory.path, failure), 3 * retryMs)
+    if (previous === undefined || codeOf(previous) !== codeOf(failure)) this.#peer.announcer.report(failure)
+  }
+}

@@ -1,0 +1,126 @@
+/** Merges saved files into the tables. Each earlier run is treated like a peer that was partitioned. */
+import type { Clock } from '../../common/time/clock.js'
+import { keyBytesMax } from '../../gossip/config.js'
+import { KeyIndex } from '../../gossip/state/key-index.js'
+import { Flag, flagsOf } from '../../gossip/tables/record.js'
+import { isMapOrCounter, type TableStore } from '../../gossip/tables/store.js'
+import { EntryReader } from '../../gossip/tables/stream.js'
+import type { Table, Write } from '../../gossip/tables/table.js'
+import { copyBytes, Malformed, type Reader, writeText } from '../../gossip/wire/bytes.js'
+import type { Metadata } from './frames.js'
+import type { SavedFile } from './saved-file.js'
+
+type Time = Pick<Clock, 'now' | 'wall'>
+type UsableFile = SavedFile & { readonly latest: Metadata }
+
+export interface RestoreTarget {
+  readonly store: TableStore
+  readonly clock: Time
+  /** Runs the synchronous merge of one frame. */
+  readonly apply: (merge: () => void) => void
+}
+
+/** Merges the newest data first, so that outdated values cause no `change`. Marks files with malformed entries. */
+export async function restore(files: readonly SavedFile[], { store, clock, apply }: RestoreTarget): Promise<void> {
+  for (const run of groupByRun(files)) {
+    const merger = new RunMerger(store, clock, run[0].latest)
+    let isSuperseded = false
+    for (const file of run) {
+      if (isSuperseded) {
+        // Nothing in it is needed, such as the torn frame that a full disk leaves.
+        file.isDamaged = false
+        continue
+      }
+      await file.readBackwards((metadata, entries) => {
+        apply(() => {
+          if (!merger.merge(metadata, entries)) file.isDamaged = true
+        })
+      })
+      isSuperseded = file.hasSnapshot && !file.isDamaged
+    }
+  }
+}
+
+/** Orders the runs, and the files of each run, from newest to oldest. */
+function groupByRun(files: readonly SavedFile[]): [UsableFile, ...UsableFile[]][] {
+  const runs = new Map<string, [UsableFile, ...UsableFile[]]>()
+  const usable = files.filter((file): file is UsableFile => file.latest !== undefined)
+  for (const file of usable.sort((a, b) => b.latest.file - a.latest.file || b.size - a.size)) {
+    const run = runs.get(file.latest.run)
+    if (run === undefined) runs.set(file.latest.run, [file])
+    else run.push(file)
+  }
+  return [...runs.values()].sort(([a], [b]) => b.latest.wall - a.latest.wall)
+}
+
+/**
+ * Merges the final state of one run, given its frames from last to first. Only the last entry of each key counts,
+ * whatever its stamp: a default can follow a tombstone that the peer had forgotten.
+ */
+class RunMerger {
+  readonly #store: TableStore
+  readonly #clock: Time
+  readonly #latest: Metadata
+  readonly #seen: KeyIndex
+  readonly #fullKey = new Uint8Array(keyBytesMax)
+
+  constructor(store: TableStore, clock: Time, latest: Metadata) {
+    this.#store = store
+    this.#clock = clock
+    this.#latest = latest
+    this.#seen = new KeyIndex(store.hashSeed, { moveRow() {}, truncateRows() {} }, store.slices)
+  }
+
+  /** Returns false if an entry is malformed. Those before it stay merged. */
+  merge(metadata: Metadata, entries: Reader): boolean {
+    const store = this.#store
+    const now = this.#clock.now()
+    // Time within the run is monotonic, so it doesn't matter if the wall clock jumped meanwhile.
+    const uptimeMs = Math.max(0, this.#latest.now - metadata.now)
+    const downtimeMs = Math.max(0, this.#clock.wall() - this.#latest.wall)
+    const tables: Table[] = []
+    const reader = new EntryReader(store, metadata.signed ? store.self.name : undefined, (table, write) => {
+      if (tables.at(-1) !== table) tables.push(table)
+      if (!this.#isLastEntry(table, write)) return false
+      write.deadline -= uptimeMs
+      return applyDowntime(table, write, downtimeMs, now)
+    })
+    try {
+      reader.read(entries, now)
+      return true
+    } catch (error) {
+      if (error instanceof Malformed) return false
+      throw error
+    } finally {
+      for (const table of tables) store.forgetIfEmpty(table)
+    }
+  }
+
+  #isLastEntry(table: Table, { key, keyStart, keyEnd }: Write): boolean {
+    const prefixBytes = writeText(table.prefix, this.#fullKey, 0)
+    const length = prefixBytes + keyEnd - keyStart
+    if (!isMapOrCounter(table.prefix) || length > keyBytesMax) return false
+    copyBytes(key, keyStart, keyEnd, this.#fullKey, prefixBytes)
+    const { size } = this.#seen
+    return this.#seen.addBytes(this.#fullKey, 0, length) === size
+  }
+}
+
+/**
+ * Adjusts a write's deadline for the time since its run ended, and returns whether the write still matters.
+ *
+ * Values keep expiring. A tombstone doesn't age, because another disk may still hold the value it hides. The exception
+ * is an expiry that hides only expired values: remembering it for longer than other peers would remove their defaults.
+ */
+function applyDowntime(table: Table, write: Write, downtimeMs: number, now: number): boolean {
+  const flags = flagsOf(write.source, write.start)
+  const aged = write.deadline - downtimeMs
+  if ((flags & Flag.deleted) === 0) {
+    write.deadline = (flags & Flag.lasting) === 0 ? aged : Math.max(aged, Math.min(write.deadline, now))
+    return write.deadline + table.deletionMs > now
+  }
+  // After `stop()` and `start()`, the table has the same tombstone, but has let it age.
+  if (!write.isEnd) table.prolongDeletion(write)
+  else write.deadline = aged
+  return write.deadline > now
+}

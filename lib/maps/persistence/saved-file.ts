@@ -1,0 +1,69 @@
+import { describe } from '../../common/arguments.js'
+import type { ReadableFile } from '../../common/disk/directory.js'
+import { checkFormat } from '../../common/disk/stored.js'
+import { TelepathineError } from '../../common/errors.js'
+import { thresholds } from '../../common/pure/thresholds.js'
+import { Reader } from '../../gossip/wire/bytes.js'
+import { type Frame, FrameScanner, type Metadata } from './frames.js'
+
+/**
+ * A data file that is being loaded. It is read twice, one chunk at a time, so that memory doesn't grow with the number
+ * of processes that share the directory.
+ */
+export class SavedFile {
+  readonly name: string
+  readonly size: number
+  isDamaged = false
+  hasSnapshot = false
+  /** The metadata of the last intact frame. */
+  latest: Metadata | undefined
+  readonly #handle: ReadableFile
+  readonly #chunks: { readonly offset: number; readonly length: number; readonly frames: Frame[] }[] = []
+
+  constructor(name: string, handle: ReadableFile) {
+    this.name = name
+    this.size = handle.size
+    this.#handle = handle
+  }
+
+  /** Finds the intact frames. @throws TelepathineError `ERR_OPTION` for a newer format or another cluster's data */
+  async scan(path: string, cluster: string): Promise<void> {
+    const scanner = new FrameScanner(this.size)
+    while (!scanner.isDone) {
+      const { offset, neededBytes } = scanner
+      const length = Math.min(this.size - offset, neededBytes + thresholds.persistChunkBytes)
+      const frames = scanner.scan(await this.#read(offset, length))
+      for (const { metadata } of frames) {
+        checkFormat('shared data', path, metadata)
+        checkCluster(path, metadata.cluster, cluster)
+        this.hasSnapshot ||= metadata.complete === true
+        this.latest = metadata
+      }
+      if (frames.length > 0) this.#chunks.push({ offset, length: scanner.offset - offset, frames })
+    }
+    this.isDamaged = !scanner.isIntact
+  }
+
+  /** Visits the intact frames from last to first. The event loop runs between chunks. */
+  async readBackwards(visit: (metadata: Metadata, entries: Reader) => void): Promise<void> {
+    for (const { offset, length, frames } of this.#chunks.toReversed()) {
+      const chunk = await this.#read(offset, length)
+      for (const { metadata, start, end } of frames.toReversed()) {
+        visit(metadata, new Reader(chunk, start - offset, end - offset))
+      }
+    }
+  }
+
+  async #read(offset: number, length: number): Promise<Uint8Array> {
+    const chunk = await this.#handle.read(offset, length)
+    if (chunk.length < length) throw new Error(`${this.name} was truncated while it was being read`)
+    return chunk
+  }
+}
+
+function checkCluster(path: string, found: string, expected: string): void {
+  if (found === expected) return
+  const cause = `shared data ${path} belongs to the cluster ${describe(found)}, not ${describe(expected)}`
+  const remedy = 'correct the cluster option, or give each cluster its own persistShared directory'
+  throw new TelepathineError('ERR_OPTION', `${cause}; ${remedy}`)
+}

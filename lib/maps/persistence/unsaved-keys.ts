@@ -1,0 +1,56 @@
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { entryOverheadBytes } from '../../gossip/config.js'
+import type { TableStore } from '../../gossip/tables/store.js'
+import type { Table } from '../../gossip/tables/table.js'
+
+/** Once this share of the data has changed, writing a snapshot costs about as much as looking up each key. */
+const snapshotShare = 1 / 4
+
+/** Tables, each with the rows to save. A row is only valid until the next write or turn of the event loop. */
+export type Rows = Iterable<readonly [Table, Iterable<number>]>
+
+/** The keys that have changed since a save. Memory stays bounded even if writes outpace the disk. */
+export class UnsavedKeys {
+  readonly #store: TableStore
+  readonly #keys = new Map<Table, Set<string>>()
+  #count = 0
+  #needsSnapshot = false
+
+  constructor(store: TableStore) {
+    this.#store = store
+  }
+
+  get isEmpty(): boolean {
+    return this.#count === 0
+  }
+
+  /** Whether {@link UnsavedKeys.rows} misses changes. Iterating over the rows can set it. */
+  get needsSnapshot(): boolean {
+    return this.#needsSnapshot
+  }
+
+  add(table: Table, row: number): void {
+    if (this.#needsSnapshot) return
+    let keys = this.#keys.get(table)
+    if (keys === undefined) this.#keys.set(table, (keys = new Set()))
+    const { size } = keys
+    if (keys.add(table.keyAt(row)).size === size || ++this.#count < thresholds.unsavedKeysMin) return
+    if (this.#count * entryOverheadBytes < snapshotShare * this.#store.bytes) return
+    crossings.unsavedKeysMin++
+    this.#needsSnapshot = true
+    this.#keys.clear()
+  }
+
+  *rows(): Rows {
+    for (const [table, keys] of this.#keys) yield [table, this.#rowsOf(table, keys)]
+  }
+
+  *#rowsOf(table: Table, keys: Set<string>): Iterable<number> {
+    for (const key of keys) {
+      const row = table.find(key)
+      if (row >= 0) yield row
+      // The tombstone was evicted before it could be saved, so only a snapshot gets the old value off the disk.
+      else this.#needsSnapshot = true
+    }
+  }
+}
