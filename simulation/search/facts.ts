@@ -22,6 +22,8 @@ export interface Abilities {
   readonly isFirstRelease: boolean
   /** Whether it is 1.0.0 or 1.1.0. These keep shared data in logs, and their `stop()` waits for no receipts. */
   readonly isEarlyRelease: boolean
+  /** Whether it is 1.6.0 or earlier. These repeat their transfers on low-bandwidth links. */
+  readonly lacksPulls: boolean
   /** Whether it is any earlier release. */
   readonly isReleased: boolean
 }

@@ -8,7 +8,7 @@ import type { Plan, Step, World } from './plan.js'
 import { prepare, takeCrossings } from './prepare.js'
 import { freePort, RealStage } from './real-stage.js'
 import { SimulatedStage } from './simulated-stage.js'
-import { isEarlyRelease } from './switches.js'
+import { isEarlyRelease, lacksPulls } from './switches.js'
 import { Tally } from './tally.js'
 
 const realRoundsMax = 5
@@ -88,7 +88,7 @@ function firstRounds(steps: readonly Step[]): readonly Step[] {
 
 function abilities(world: World, release: Release): Abilities {
   const isReleased = release.Telepathine !== present.Telepathine
-  const age = { isReleased, isEarlyRelease: isEarlyRelease(release) }
+  const age = { isReleased, isEarlyRelease: isEarlyRelease(release), lacksPulls: lacksPulls(release) }
   if ('joined' in release.Telepathine.prototype) return { ...age, isFirstRelease: false, features: world.features }
   // It has no shared data, and does not pass on the deletion of a believed key.
   const features = world.features.filter((name) => /keys|events|calls/.test(name))

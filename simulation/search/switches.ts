@@ -22,6 +22,11 @@ export function hasRecentFaults({ Gossip }: Release): boolean {
   return !('flushAtExit' in Gossip.prototype)
 }
 
+/** Whether a release is 1.6.0 or earlier, and so repeats its transfers on low-bandwidth links. */
+export function lacksPulls({ defaultConfig }: Release): boolean {
+  return defaultConfig.capabilities?.additions.has('pulls') !== true
+}
+
 /** The names of the faults that a run must avoid. */
 export function switchesFor(
   isBesideRecentFaults: boolean,

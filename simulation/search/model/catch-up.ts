@@ -102,10 +102,10 @@ export class CatchUp implements Part {
     this.#writes.set(place, isOwn && isPlain && fact.ttlMs === Infinity ? { writer, fact } : undefined)
   }
 
-  /** An earlier release sends repeats, and so fills the links of the other peers too. */
+  /** A release without pulls sends repeats, and so fills the links of the other peers too. */
   #isPromised(since: number): boolean {
     const truth = this.#truth
-    const isSound = (each: Process): boolean => !each.isReleased && truth.isSettled(each)
+    const isSound = (each: Process): boolean => !each.lacksPulls && truth.isSettled(each)
     return truth.isExact && truth.reach.hasHealedBy(since) && truth.running().every(isSound)
   }
 

@@ -41,7 +41,7 @@ export class Membership implements Part {
     const areUntouched = reach.isUntouched(peer, settledAt) && reach.isUntouched(observer, settledAt)
     if (!areSettled || !areUntouched || !peer.isConfirmed) return this.#check.excuse(rule)
     // The repeats of releases up to 1.6.0 can crowd the heartbeats of any peer out of a narrow link.
-    const isCrowded = reach.hasNarrowLinks && truth.running().some(({ isReleased }) => isReleased)
+    const isCrowded = reach.hasNarrowLinks && truth.running().some(({ lacksPulls }) => lacksPulls)
     if (peer.isRunning && isCrowded) return this.#check.excuse(rule)
     const report = `${observer.label} reports ${peer.label} as ${reason}`
     this.#check('falseDeath', !peer.isRunning, () => report)

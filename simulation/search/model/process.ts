@@ -14,6 +14,7 @@ export class Process {
   readonly features: readonly Feature[]
   readonly isFirstRelease: boolean
   readonly isEarlyRelease: boolean
+  readonly lacksPulls: boolean
   readonly isReleased: boolean
   /** Times of its current incarnation. */
   startedAt = Infinity
@@ -45,15 +46,16 @@ export class Process {
   /** What it has reported about entries that it leaves out, and about its own that others leave out. */
   readonly omissions = { own: new Set<string>(), others: new Set<string>() }
 
-  constructor({ by, name, limits, listens, features, isFirstRelease, isEarlyRelease, isReleased }: FactOf<'launched'>) {
+  constructor({ by, name, limits, listens, features, ...release }: FactOf<'launched'>) {
     this.number = by
     this.name = name
     this.limits = limits
     this.listens = listens
     this.features = features
-    this.isFirstRelease = isFirstRelease
-    this.isEarlyRelease = isEarlyRelease
-    this.isReleased = isReleased
+    this.isFirstRelease = release.isFirstRelease
+    this.isEarlyRelease = release.isEarlyRelease
+    this.lacksPulls = release.lacksPulls
+    this.isReleased = release.isReleased
   }
 
   get isRunning(): boolean {

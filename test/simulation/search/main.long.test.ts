@@ -4,7 +4,7 @@ import t from 'tap'
 import { present, releaseIn } from '../../../simulation/release.js'
 import { formatPlan, readPlan, type KeptPlan } from '../../../simulation/search/plan-file.js'
 import { recentFaults } from '../../../simulation/search/released-faults.js'
-import { hasRecentFaults } from '../../../simulation/search/switches.js'
+import { hasRecentFaults, lacksPulls } from '../../../simulation/search/switches.js'
 import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { search } from './fixtures/search.js'
 
@@ -49,6 +49,12 @@ for (const name of Object.keys(recentFaults)) {
 t.test('the switches for 1.5.0 hide no fault of a later release', async (t) => {
   t.notOk(hasRecentFaults(await releaseIn(await releasedPackage('4c08375'))))
   t.notOk(hasRecentFaults(present))
+})
+
+t.test('only releases up to 1.6.0 are excused on low-bandwidth links', async (t) => {
+  t.ok(lacksPulls(await releaseIn(await releasedPackage('4c08375'))))
+  t.notOk(lacksPulls(await releaseIn(await releasedPackage('84d611b'))))
+  t.notOk(lacksPulls(present))
 })
 
 t.test('a finding ends with 1 and a command that repeats it, and shrinks to a plan that has it too', async (t) => {

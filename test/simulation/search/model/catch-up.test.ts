@@ -58,20 +58,20 @@ t.test('an event that is reported as missed is no longer awaited', async (t) => 
   t.strictSame(stuckFor(60_000, facts).findings, [])
 })
 
-t.test('the rule is excused beside an earlier release, with real processes, and while a fault lasts', async (t) => {
+t.test('the rule is excused by a peer without pulls, with real processes, and while a fault lasts', async (t) => {
   const facts = await factsOf(commands.keys)
-  const released = facts.map((fact) => (fact.is === 'launched' && fact.by === 2 ? { ...fact, isReleased: true } : fact))
+  const released = facts.map((fact) => (fact.is === 'launched' && fact.by === 2 ? { ...fact, lacksPulls: true } : fact))
   const parted = await factsOf(commands.keys, 'receive', { op: 'partition', machines: [0] })
   for (const model of [stuckFor(60_000, released), stuckFor(60_000, facts, false), stuckFor(60_000, parted)]) {
     t.strictSame([model.findings, model.excused.catchUp], [[], 1])
   }
 })
 
-t.test('a narrow link excuses a false death only beside an earlier release', async (t) => {
+t.test('a narrow link excuses a false death only if a peer lacks pulls', async (t) => {
   const facts = await factsOf(commands.keys)
-  const broken = (isReleased: boolean): string[] => {
+  const broken = (lacksPulls: boolean): string[] => {
     const planted = facts.flatMap((fact): Fact[] => {
-      if (fact.is === 'launched') return [{ ...fact, isReleased }]
+      if (fact.is === 'launched') return [{ ...fact, isReleased: true, lacksPulls }]
       const death = { at: fact.at, by: 2, is: 'peer:stop', peer: '10.0.0.0:9000', reason: 'failed' } as const
       return fact.is === 'throttled' ? [fact, death] : [fact]
     })
