@@ -105,6 +105,11 @@ export class PeerLifecycle {
     return this.#joined.promise
   }
 
+  /** Resolves when the latest stop has finished. */
+  closed(): Promise<void> {
+    return this.#closed
+  }
+
   /** Warns if the process ends while `method` still waits, and the peer was never started. */
   awaitsStart(method: string, isWaiting = (): boolean => true): void {
     if (this.#state.kind === 'idle' && !this.#ready.isSettled) warnIfUnstarted(this.#peer, method, isWaiting)

@@ -335,12 +335,12 @@ export class Table implements TimerOwner {
     }
   }
 
-  /** If the table holds this deletion, keeps it at least until the deadline of `write`. */
-  prolongDeletion(write: Write): void {
+  /** If the table holds this very write, keeps it at least until `deadline`. */
+  prolong(write: Write, deadline: number): void {
     const row = this.find(decodeText(write.key, write.keyStart, write.keyEnd))
-    if (row < 0 || this.deadlineAt(row) >= write.deadline || compareWrites(write, this.#contenderAt(row)) !== 0) return
-    this.#replace(row, write)
-    this.#parts.changed(this, row, undefined)
+    if (row < 0 || this.deadlineAt(row) >= deadline || compareWrites(write, this.#contenderAt(row)) !== 0) return
+    this.#replace(row, { ...write, deadline })
+    if (this.stateAt(row) !== State.value) this.#parts.changed(this, row, undefined)
   }
 
   /** The lifetime of a value has ended. */

@@ -10,6 +10,7 @@ import { isMapOrCounter, type TableStore } from '../../gossip/tables/store.js'
 import type { Table } from '../../gossip/tables/table.js'
 import type { ExitWarning } from '../../peer/events/exit-hook.js'
 import type { Problems } from '../../peer/health/problems.js'
+import type { PeerLifecycle } from '../../peer/lifecycle.js'
 import type { SharingPeer } from '../shared-tables.js'
 import { counterGrowthWarning } from './counter-growth.js'
 import { Journal } from './journal.js'
@@ -160,8 +161,8 @@ export class Persistence {
 
   // ---- saving
 
-  /** Resolves once all changes so far are on the disk. `ready` waits for the start, and rejects after a stop. */
-  async flush(ready: () => Promise<unknown>): Promise<void> {
+  /** Resolves once all changes so far are on the disk. */
+  async flush(lifecycle: Pick<PeerLifecycle, 'ready' | 'closed'>): Promise<void> {
     if (this.#isSaved) return
     if (this.#isRunning) {
       const saved = this.#queueSave()
@@ -171,13 +172,13 @@ export class Persistence {
       return
     }
     try {
-      await ready()
+      await lifecycle.ready()
     } catch (error) {
       // The final save may be in flight.
-      await this.#lock.run(() => Promise.resolve())
+      await lifecycle.closed()
       if (!this.#isSaved) throw this.#failure ?? error
     }
-    await this.flush(ready)
+    await this.flush(lifecycle)
   }
 
   get #isSaved(): boolean {

@@ -57,7 +57,7 @@ function groupByRun(files: readonly SavedFile[]): [UsableFile, ...UsableFile[]][
  * Merges the final state of one run, given its frames from last to first. Only the last entry of each key counts,
  * whatever its stamp: a default can follow a tombstone that the peer had forgotten.
  */
-class RunMerger {
+export class RunMerger {
   readonly #store: TableStore
   readonly #clock: Time
   readonly #latest: Metadata
@@ -114,13 +114,15 @@ class RunMerger {
  */
 function applyDowntime(table: Table, write: Write, downtimeMs: number, now: number): boolean {
   const flags = flagsOf(write.source, write.start)
+  const isDeletion = (flags & Flag.deleted) !== 0
   const aged = write.deadline - downtimeMs
-  if ((flags & Flag.deleted) === 0) {
-    write.deadline = (flags & Flag.lasting) === 0 ? aged : Math.max(aged, Math.min(write.deadline, now))
-    return write.deadline + table.deletionMs > now
+  if (isDeletion ? write.isEnd : (flags & Flag.lasting) === 0) write.deadline = aged
+  else {
+    // A value that expired during the downtime expires now, so that its tombstone gets its full lifetime.
+    const earliest = isDeletion ? write.deadline : Math.min(write.deadline, now)
+    write.deadline = Math.max(aged, earliest)
+    // After `stop()` and `start()`, the table has the same write, but has let it age.
+    table.prolong(write, earliest)
   }
-  // After `stop()` and `start()`, the table has the same tombstone, but has let it age.
-  if (!write.isEnd) table.prolongDeletion(write)
-  else write.deadline = aged
-  return write.deadline > now
+  return write.deadline + (isDeletion ? 0 : table.deletionMs) > now
 }
