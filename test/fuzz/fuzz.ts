@@ -1,4 +1,4 @@
-// Fuzzes the code that reads input from the network; see targets.ts. V8's block coverage guides it. The fuzzer is our
+// Fuzzes the parsers of network input and of files; see targets.ts. V8's block coverage guides it. The fuzzer is our
 // own because jazzer.js 4 needs glibc 2.38, which Debian 12 does not have.
 //
 //     npm run fuzz -- [--seconds 60] [--seed N] [--keep] [target …]

@@ -18,6 +18,7 @@ import { Inbox } from '../../lib/socketio/inbox.js'
 import { decodeMessage, encodeMessage } from '../../lib/socketio/message.js'
 import { Cluster } from '../gossip/fixtures/cluster.js'
 import { inOpenPull, withoutToken, type Framing } from './open-pull.js'
+import { loadSavedFile, savedFiles } from './saved-files.js'
 
 /** Something that takes bytes from strangers. */
 export interface Target {
@@ -29,7 +30,7 @@ export interface Target {
 
 const messages = recorded()
 
-/** All that reads what comes from the network. */
+/** The parsers of network input and of saved files. */
 export const targets: Readonly<Record<string, Target>> = {
   gossip: { seeds: messages, make: () => gossip() },
   pulls: { seeds: messages.flatMap(withoutToken), make: () => gossip(inOpenPull()) },
@@ -40,6 +41,7 @@ export const targets: Readonly<Record<string, Target>> = {
   seal: { seeds: [Buffer.from('a message'), Buffer.alloc(200, 7)], make: seal },
   work: { seeds: workFrames(), make: () => readWork },
   socketio: { seeds: socketIOFrames(), make: socketIO },
+  persistence: { seeds: savedFiles(), make: () => loadSavedFile },
 }
 
 /** Messages of a small cluster that does all there is to do. */

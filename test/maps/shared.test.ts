@@ -57,3 +57,23 @@ t.test('names that take nearly as much memory as maxSharedBytes cause a warning,
   t.match(await warningsOf(add(3_000)), [/names of shared maps and counters take over 786432 bytes/])
   t.equal(peer.counter('article 2999').value, 1)
 })
+
+t.test('mapNames() and counterNames() list what the HTTP routes list', async (t) => {
+  const peer = await new Telepathine(0, [], { http: true }).start().ready()
+  t.teardown(() => peer.stop())
+  for (const name of ['used', 'emptied']) peer.map(name).set('key', 1)
+  for (const name of ['added', 'deleted']) peer.counter(name).add()
+  peer.map('emptied').clear()
+  peer.counter('deleted').delete()
+  peer.map('only read').get('key')
+  peer.presence('users').track('anna')
+  const names = { maps: peer.mapNames(), counters: peer.counterNames() }
+  t.strictSame(names, { maps: ['used', 'emptied'], counters: ['added', 'deleted'] })
+  for (const [route, expected] of Object.entries(names)) {
+    const body = (await (await fetch(`http://${peer.name}/${route}`)).json()) as Record<string, { name: string }[]>
+    t.strictSame(
+      body[route]!.map(({ name }) => name),
+      expected,
+    )
+  }
+})

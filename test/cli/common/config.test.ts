@@ -29,6 +29,8 @@ async function options(
     command
       .option('--apps <dir>', '', 'apps')
       .option('--no-apps')
+      .option('--save <dir>')
+      .option('--no-save')
       .addOption(new Option('--preset <name>').choices(['lan', 'wan']))
   }
   const path = file === undefined ? undefined : await scriptFile(t, JSON.stringify(file), 'json')
@@ -87,4 +89,10 @@ t.test('an option with a negation takes false, true or a text from the file and 
 
 t.test('an option with choices lists them', async (t) => {
   await t.rejects(options(t, [], {}, { preset: 'x' }, true), /option preset must be one of lan, wan, got "x"$/)
+})
+
+t.test('an option that is off by default accepts false, but needs a value instead of true', async (t) => {
+  t.match(await options(t, [], { TELEPATHINE_SAVE: 'false' }, { save: 'dir' }, true), { save: false })
+  t.match(await options(t, [], {}, { save: 'dir' }, true), { save: 'dir' })
+  await t.rejects(options(t, [], {}, { save: true }, true), /option save must be a value for --save <dir>, or false/)
 })

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { cp, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
@@ -9,7 +9,8 @@ import { Snapshot } from '../../../lib/host/snapshot.js'
 import { checkFormat, formatOf, StoredFile } from '../../../lib/common/disk/stored.js'
 import { until } from '../../fixtures/until.js'
 import { World } from '../../fixtures/world.js'
-import { copyOf, unwritten } from '../fixtures/written.js'
+import { contentOf, Disks, hour } from '../../maps/fixtures/persistent.js'
+import { copyOf, unwritten, writtenShared } from '../fixtures/written.js'
 
 t.test('a file of a later release is refused and stays unchanged', async (t) => {
   const text = JSON.stringify({ format: 2, release: '1.4.0', incarnation: 'of another kind' })
@@ -83,4 +84,25 @@ t.test('a failed write is reported once, with the file, and repeated until it su
   await world.run(60_000)
   await file.close()
   t.notOk(existsSync(path), 'a file that was closed is left alone')
+})
+
+t.test('format 1 of persistShared opens with its values, writers, expiry and tombstones', async (t) => {
+  const disks = new Disks(t)
+  await cp(join(writtenShared, '1'), disks.path('a'), { recursive: true })
+  disks.wallErrorMs = Date.UTC(2027, 0, 10) - Date.now()
+  const peer = disks.create()
+  const changes = new Map<string, unknown>()
+  peer.map('m').on('change', (key, _, by, at) => changes.set(key, [by, at && Math.round(at / hour) * hour]))
+  await peer.start().ready()
+  t.strictSame(contentOf(peer), {
+    signed: 'by the first',
+    ключ: { at: new Date(1e12), big: 2n ** 70n },
+    replaced: 'new',
+    expiring: 1,
+    default: 'first',
+    c: 42,
+  })
+  t.strictSame(changes.get('signed'), ['127.0.0.1:21901', undefined])
+  t.strictSame(changes.get('expiring'), ['127.0.0.1:21902', Date.UTC(2100, 0, 1)])
+  t.strictSame(disks.warnings, [])
 })

@@ -1,0 +1,123 @@
+import { cpSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import t from 'tap'
+import { type Metadata, writeFrame } from '../../../lib/maps/persistence/frames.js'
+import { noBytes, Writer } from '../../../lib/gossip/wire/bytes.js'
+import { contentOf, day, Disks, fill } from '../fixtures/persistent.js'
+
+const name = '0123456789abcdef.shared'
+const firstFrameBytes = (bytes: Buffer): number => 12 + bytes.readUInt32BE(0)
+const damages: Record<string, [damage: (bytes: Buffer) => Buffer, keysMin: number, keysMax: number]> = {
+  'is cut within a frame': [(bytes) => bytes.subarray(0, bytes.length >> 1), 400, 500],
+  'is cut between frames of its snapshot': [(bytes) => bytes.subarray(0, firstFrameBytes(bytes)), 50, 70],
+  'has changed bytes': [(bytes) => bytes.fill(7, 200_000, 200_003), 900, 999],
+  'has lost its first length': [(bytes) => bytes.fill(255, 0, 4), 900, 999],
+  'has a hole across frames': [(bytes) => bytes.fill(0, 50_000, 250_000), 500, 650],
+  'ends in zeros': [(bytes) => Buffer.concat([bytes, Buffer.alloc(4_096)]), 1_000, 1_000],
+  'is text': [() => Buffer.from('not what was saved'), 0, 0],
+  'is empty': [() => Buffer.alloc(0), 0, 0],
+}
+
+for (const [what, [damage, keysMin, keysMax]] of Object.entries(damages)) {
+  t.test(`a file that ${what} loads its intact frames with one warning, and is kept`, async (t) => {
+    const disks = new Disks(t)
+    await disks.run((peer) => fill(peer, 1_000))
+    await disks.read()
+    const file = disks.files()[0]!
+    const bytes = damage(readFileSync(file))
+    writeFileSync(file, bytes)
+    const entries = Object.entries(await disks.read())
+    t.ok(entries.length >= keysMin && entries.length <= keysMax, `${entries.length} keys`)
+    t.ok(entries.every(([key, value]) => value === key.padEnd(500)))
+    t.equal(Object.keys(await disks.read()).length, entries.length)
+    t.ok(bytes.equals(readFileSync(file.replace(/shared$/, 'damaged'))))
+    t.equal(disks.warnings.length, 1)
+    t.match(disks.warnings[0], /damaged or incomplete/)
+  })
+}
+
+t.test("frames inside a value aren't mistaken for the file's own", async (t) => {
+  const disks = new Disks(t)
+  await disks.run((peer) => peer.map('m').set('embedded', 1), 'b')
+  await disks.run((peer) => peer.map('m').set('backup', readFileSync(disks.files('b')[0]!)))
+  await disks.read()
+  const file = disks.files()[0]!
+  writeFileSync(file, readFileSync(file).fill(0, 0, 12))
+  t.strictSame(await disks.read(), {})
+})
+
+t.test('an old file loads with a warning, and a renamed one is ignored with a warning', async (t) => {
+  const disks = new Disks(t)
+  await disks.run((peer) => peer.counter('c').add())
+  disks.pass(31 * day)
+  t.strictSame(await disks.read(), { c: 1 })
+  renameSync(disks.files()[0]!, disks.path('a', 'backup.SHARED'))
+  for (const other of ['notes.txt', `._${name}`]) writeFileSync(disks.path('a', other), 'x')
+  t.strictSame(await disks.read(), {})
+  t.match(disks.warnings, [/over 30 days old/, /ignored because of its name: .*backup\.SHARED/])
+  t.strictSame([disks.warnings.length, disks.files().length], [2, 4])
+})
+
+t.test('startup fails without touching a directory that it cannot use', async (t) => {
+  const disks = new Disks(t)
+  await disks.run((peer) => peer.counter('c').add())
+  const [file] = disks.files()
+  const before = readFileSync(file!)
+  const fails = (message: RegExp, options = {}) =>
+    t.rejects(disks.run(undefined, 'a', options), { code: 'ERR_OPTION', message })
+  await fails(/belongs to the cluster "telepathine", not "other"/, { cluster: 'other' })
+  await fails(/must be a writable directory/, { persistShared: file })
+
+  const path = disks.path('a', name)
+  const newer = new Writer()
+  writeFrame(newer, 0, { format: 2, release: '1.9.0' } as unknown as Metadata, noBytes)
+  writeFileSync(path, newer.take())
+  await fails(/must have format 1, got 2: use telepathine 1\.9\.0 or later/)
+  rmSync(path)
+  mkdirSync(path)
+  await fails(/is not a regular file/)
+  rmSync(path, { recursive: true })
+  symlinkSync(disks.path('missing'), path, 'junction')
+  await fails(/ENOENT/)
+  t.strictSame([disks.files().length, before.equals(readFileSync(file!))], [2, true])
+})
+
+t.test('overlapping runs in one directory keep the writes of both', async (t) => {
+  const disks = new Disks(t)
+  const old = await disks.start()
+  old.counter('c').add(10)
+  await old.flushShared()
+  const next = await disks.start()
+  old.counter('c').add(5)
+  await old.stop()
+  next.counter('c').add(1)
+  await next.stop()
+  t.strictSame([await disks.read(), disks.files().length, disks.warnings], [{ c: 16 }, 1, []])
+})
+
+t.test("a running peer takes over an abandoned file, so that it can't bring deleted keys back", async (t) => {
+  const disks = new Disks(t)
+  const old = await disks.start()
+  const next = await disks.start()
+  const work = async (...peers: (typeof old)[]): Promise<void> => {
+    for (let i = 0; i < 2; i++) {
+      disks.pass(121_000, ...peers)
+      for (const peer of peers) {
+        peer.map('other').set('key', i)
+        await peer.flushShared()
+      }
+    }
+  }
+  old.map('m').set('revoked', 1)
+  old.counter('c').add()
+  await work(old, next)
+  t.strictSame([contentOf(next), disks.files().length], [{}, 2], 'a file in use is left alone')
+  await old.stop()
+  await work(next)
+  t.equal(disks.files().length, 1)
+  cpSync(disks.path('a'), disks.path('copy'), { recursive: true })
+  t.strictSame(await disks.read('copy'), { revoked: 1, c: 1 })
+  next.map('m').delete('revoked')
+  disks.pass(40 * day, next)
+  await next.stop()
+  t.strictSame(await disks.read(), { c: 1 })
+})

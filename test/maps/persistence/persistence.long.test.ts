@@ -1,0 +1,156 @@
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import t, { type Test } from 'tap'
+import { fileMs } from '../../fixtures/limits.js'
+import { releasedPackage, releases } from '../../fixtures/release.js'
+import { freePorts, Script, scriptFile, sourceOf } from '../../fixtures/script.js'
+import { until } from '../../fixtures/until.js'
+import { Disks } from '../fixtures/persistent.js'
+
+t.setTimeout(fileMs)
+
+/** Runs code in a process in which `create(options)` returns a peer on the disk `a`. */
+async function spawn(t: Test, disks: Disks, code: string, through: string[] = []): Promise<Script> {
+  const head = `import { Telepathine } from '${sourceOf('telepathine')}'
+    import { setImmediate as turn } from 'node:timers/promises'
+    const create = (options) => new Telepathine(0, [], { persistShared: process.argv[2], ...options })`
+  return new Script(t, await scriptFile(t, `${head}\n${code}`), [disks.path('a')], {}, through)
+}
+
+const endings = {
+  'process.exit()': 'process.exit()',
+  'an uncaught exception': 'throw new Error("a bug")',
+  'an exit during a save': 'peer.flushShared(); await turn(); process.exit()',
+  'an exit during stop()': 'peer.stop(); await turn(); process.exit()',
+  'SIGKILL after flushShared()': 'await peer.flushShared(); process.kill(process.pid, "SIGKILL")',
+}
+for (const [what, ending] of Object.entries(endings)) {
+  t.test(`${what} loses nothing, and files don't pile up`, async (t) => {
+    const disks = new Disks(t)
+    for (let i = 0; i < 3; i++) {
+      const script = await spawn(
+        t,
+        disks,
+        `const peer = await create().start().ready(); peer.counter('c').add(); ${ending}`,
+      )
+      await script.ended
+      t.notMatch(script.stderr, /Warning/)
+    }
+    t.ok(disks.files().length <= 2)
+    t.strictSame([await disks.read(), disks.warnings], [{ c: 3 }, []])
+  })
+}
+
+t.test('an exit before ready() warns about its writes', async (t) => {
+  const script = await spawn(t, new Disks(t), `create().start().counter('c').add(); process.exit()`)
+  t.equal(await script.ended, 0)
+  t.match(script.stderr, /could save its latest maps and counters; await peer\.ready\(\)/)
+})
+
+t.test('an exit saves the last values of a writer that outpaces the disk', async (t) => {
+  const disks = new Disks(t)
+  const code = `const peer = await create().start().ready()
+    for (let n = 1; n <= 5; n++, await turn()) for (let i = 0; i < 20_000; i++) peer.map('m').set('key ' + i, n)
+    process.exit()`
+  await (
+    await spawn(t, disks, code)
+  ).ended
+  t.equal(Object.values(await disks.read()).filter((n) => n === 5).length, 20_000)
+})
+
+t.test('an exit saves deletions whose tombstones were evicted', async (t) => {
+  const disks = new Disks(t)
+  const code = `const peer = await create({ maxSharedBytes: 1 << 16 }).start().ready()
+    for (let i = 0; i < 500; i++) peer.map('m').set('key ' + i, 1)
+    await peer.flushShared()
+    peer.map('m').clear()
+    peer.counter('c').add()
+    process.exit()`
+  await (
+    await spawn(t, disks, code)
+  ).ended
+  t.strictSame(await disks.read(), { c: 1 })
+})
+
+for (const fits of [true, false]) {
+  t.test(`after a failed save, an exit ${fits ? 'saves what fits now' : 'warns'}`, async (t) => {
+    const disks = new Disks(t)
+    const code = `const peer = await create().on('error', () => {}).start().ready()
+      for (let i = 0; i < 8; i++) peer.map('large').set('key ' + i, 'x'.repeat(500_000))
+      peer.map('m').set('during', 1)
+      await peer.flushShared().catch(({ code }) => console.log(code))
+      if (${fits}) peer.map('large').clear()
+      process.exit()`
+    const script = await spawn(t, disks, code, ['sh', '-c', 'ulimit -f 2000; exec "$@"', 'sh'])
+    t.strictSame([await script.ended, script.lines], [0, ['EFBIG']])
+    if (fits) t.strictSame([await disks.read(), disks.warnings, script.stderr], [{ during: 1 }, [], ''])
+    else t.match(script.stderr, /could save its latest maps and counters: EFBIG/)
+  })
+}
+
+t.test('processes that keep restarting in one directory lose no confirmed write', async (t) => {
+  const disks = new Disks(t)
+  const code = `for (let run = 0; ; run++) {
+      const peer = await create().start().ready(), own = peer.counter('of ' + process.pid)
+      if (own.value !== 3 * run) throw new Error('lost a write')
+      for (let i = 0; i < 3; i++) own.add(), peer.counter('c').add(), await peer.flushShared()
+      if (run === 24) process.kill(process.pid, 'SIGKILL')
+      await peer.stop()
+    }`
+  for (const script of await Promise.all([1, 2, 3, 4].map(() => spawn(t, disks, code)))) {
+    await script.ended
+    t.notMatch(script.stderr, /Error/)
+  }
+  t.strictSame(await disks.read(), { c: 300 })
+  t.equal(disks.files().filter((file) => file.endsWith('.shared')).length, 1)
+})
+
+for (const size of [3, 4]) {
+  t.test(
+    `three processes keep their data through SIGKILL of all${size === 4 ? ', with a 1.7.0 peer' : ''}`,
+    async (t) => {
+      const disks = new Disks(t)
+      const released = await releasedPackage(releases.find(({ version }) => version === '1.7.0')!.commit)
+      const base = await freePorts(size)
+      const ports = Array.from({ length: size }, (_, i) => base + i)
+      const path = await scriptFile(
+        t,
+        `const [library, port, round, persistShared] = process.argv.slice(2)
+      const { Telepathine } = await import(library)
+      const seeds = ${JSON.stringify(ports.map((port) => `127.0.0.1:${port}`))}
+      const peer = await new Telepathine(Number(port), seeds, persistShared && { persistShared }).start().joined()
+      const map = peer.map('m')
+      if (round === '1') map.set('kept ' + port, 1), map.set('deleted ' + port, 10)
+      if (round === '2') map.delete('deleted ' + port)
+      peer.counter('c').add()
+      setInterval(async () => {
+        const line = [...map.values()].reduce((sum, n) => sum + n, 0) + ' ' + peer.counter('c').value
+        await peer.flushShared?.()
+        console.log(line)
+      }, 50)`,
+      )
+      for (const round of [1, 2, 3]) {
+        const scripts = ports.map((port, i) => {
+          const library = i < 3 ? sourceOf('telepathine') : pathToFileURL(join(released, 'dist/lib/index.js')).href
+          return new Script(t, path, [library, `${port}`, `${round}`, ...(i < 3 ? [disks.path(`${i}`)] : [])])
+        })
+        const expected = `${round === 1 ? 11 * size : size} ${round * size}`
+        for (const script of scripts) t.ok(await script.prints((lines) => lines.at(-1) === expected), expected)
+        for (const { child } of scripts) child.kill('SIGKILL')
+        await Promise.all(scripts.map(({ ended }) => ended))
+      }
+    },
+  )
+}
+
+t.test('telepathine peer --persist-shared saves the writes of other peers', async (t) => {
+  const disks = new Disks(t)
+  const writer = await disks.start('none', [], { persistShared: false })
+  const flags = ['--no-apps', '--data', disks.path('data'), '--persist-shared', disks.path('a')]
+  const command = new Script(t, 'lib/cli/main.ts', ['peer', ':0', writer.name, ...flags])
+  await until(() => writer.livePeers().length === 1)
+  writer.map('m').set('flag', true)
+  await writer.stop()
+  command.child.kill('SIGTERM')
+  t.strictSame([await command.ended, await disks.read()], [0, { flag: true }])
+})
