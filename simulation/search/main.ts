@@ -12,6 +12,9 @@ import { rules as entityRules } from './entities/rules.js'
 import { run as runEntities } from './entities/run.js'
 import type { Fact } from './facts.js'
 import { rules } from './model/rules.js'
+import { draw as drawPersistence } from './persistence/draw.js'
+import { rules as persistenceRules } from './persistence/rules.js'
+import { run as runPersistence } from './persistence/run.js'
 import type { Plan } from './plan.js'
 import { formatPlan, readPlan } from './plan-file.js'
 import { run } from './run.js'
@@ -28,6 +31,7 @@ interface Options {
   readonly real?: boolean
   readonly durable?: boolean
   readonly entities?: boolean
+  readonly persistence?: boolean
   readonly allow: string[]
   readonly shrink?: string
   readonly trace?: boolean
@@ -43,6 +47,12 @@ const command = new Command('npm run search --')
   .option('--real', 'run each peer as a process with real sockets')
   .option('--durable', 'search jobs, schedules and locks, on a queue in memory')
   .addOption(new Option('--entities', 'search entities, with a queue in memory and without').conflicts('durable'))
+  .addOption(
+    new Option('--persistence', 'search restarts of whole clusters with persistShared').conflicts([
+      'durable',
+      'entities',
+    ]),
+  )
   .option('--allow <switches>', 'allow the triggers of these known faults, or of "all"', switchNames, [])
   .option('--shrink <file>', 'write the smallest plan with the first finding to a file, and end')
   .option('--trace', 'print all that the programs do and see')
@@ -57,7 +67,7 @@ const avoidable = switchesFor(
 )
 const active = avoidable.filter((name) => !options.allow.includes(name))
 
-const subject = (['durable', 'entities'] as const).find((name) => options[name] === true)
+const subject = (['durable', 'entities', 'persistence'] as const).find((name) => options[name] === true)
 if (subject !== undefined && (isReal || options.beside.length > 0)) {
   command.error(`error: --${subject} runs these sources on virtual time; leave out --real and --beside`)
 }
@@ -85,6 +95,8 @@ if (subject === 'durable') {
   await searchHistories(durableRules, drawDurable, runDurable)
 } else if (subject === 'entities') {
   await searchHistories(entityRules, drawEntities, runEntities)
+} else if (subject === 'persistence') {
+  await searchHistories(persistenceRules, drawPersistence, runPersistence)
 } else {
   await search<Plan>({
     rules,

@@ -6,7 +6,7 @@ import type { World } from './plan.js'
 const warners = new Set<string>()
 
 /** Sets what is global to the process. Returns a function that undoes it. */
-export function prepare(world: World, crashed: (error: unknown) => void): () => void {
+export function prepare(world: Pick<World, 'thresholds'>, crashed: (error: unknown) => void): () => void {
   const before = { thresholds: { ...thresholds }, checks: { ...checks } }
   Object.assign(thresholds, world.thresholds)
   takeCrossings()

@@ -1,7 +1,15 @@
 import type { Threshold } from '../../lib/common/pure/thresholds.js'
 
+/** Small values of the thresholds that only matter with `persistShared`. */
+export const smallPersistenceValues = {
+  persistFrameBytes: [1, 100, 4_096],
+  persistChunkBytes: [1, 64, 4_096],
+  persistSlackBytes: [1, 512, 8_192],
+  unsavedKeysMin: [1, 4, 16],
+} satisfies Partial<Record<Threshold, readonly number[]>>
+
 /** Values of the inner thresholds that short runs cross. Peers must keep all guarantees with any mix of them. */
-export const smallValues: Record<Threshold, readonly number[]> = {
+export const smallValues: Record<Exclude<Threshold, keyof typeof smallPersistenceValues>, readonly number[]> = {
   sliceSteps: [1, 3, 32],
   pageBits: [2, 4, 6],
   replacedMin: [0, 2, 8],

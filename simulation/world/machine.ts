@@ -74,6 +74,8 @@ export class Machine {
   onAwaited: () => void = nothing
   /** Functions that are called once, when its process is killed. */
   readonly onCrash: (() => void)[] = []
+  /** Replaces its own disk with one that other machines can use too. A crash doesn't damage that disk. */
+  sharedDisk: Disk | undefined
   readonly #seed: number
   #disk: Disk | undefined
   #pausedUntilUs = 0
@@ -93,7 +95,7 @@ export class Machine {
 
   /** Survives crashes and boots. It has its own random source, so using it doesn't shift any other sequence. */
   get disk(): Disk {
-    return (this.#disk ??= new Disk(seededRandom(this.#seed).fork(`disk ${this.index}`)))
+    return this.sharedDisk ?? (this.#disk ??= new Disk(seededRandom(this.#seed).fork(`disk ${this.index}`)))
   }
 
   /** Whether its event loop is stalled. */

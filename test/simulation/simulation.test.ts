@@ -1,4 +1,5 @@
 import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { promisify } from 'node:util'
 import { join } from 'node:path'
 import t from 'tap'
@@ -280,4 +281,41 @@ t.test('a peer with another cluster name is rejected by its seeds, and founds no
   t.strictSame([stranger.isComplete, stranger.isFounder], [false, false])
   t.strictSame([...reasons], ['of cluster "blue", not "green"'])
   t.ok(sim.peers[0]?.isComplete)
+})
+
+t.test('with persistShared, data survives a crash and a stop of all peers without touching the disk', async (t) => {
+  const persistShared = join(import.meta.dirname, 'never-created')
+  const restartAll = async (sim: Simulation): Promise<unknown[]> => {
+    for (const index of sim.peers.keys()) sim.crash(index)
+    for (const index of sim.peers.keys()) sim.restart(index)
+    await sim.run(3_000)
+    return sim.peers.map((peer) => peer.counter('visits').value)
+  }
+  const run = async (): Promise<string> => {
+    const sim = new Simulation({ peers: 3, options: { persistShared } })
+    await sim.run(2_000)
+    sim.peers[0]!.counter('visits').add()
+    await sim.peers[0]!.flushShared()
+    t.strictSame(await restartAll(sim), [1, 1, 1])
+    sim.peers[1]!.counter('visits').add()
+    await Promise.all(sim.peers.map((peer) => peer.stop()))
+    t.strictSame(await restartAll(sim), [2, 2, 2])
+    t.strictSame(sim.violations, [])
+    return sim.trace
+  }
+  t.equal(await run(), await run())
+  t.notOk(existsSync(persistShared))
+})
+
+t.test('with persistShared, a stop or a crash at any point of the load causes no violation', async (t) => {
+  const sim = new Simulation({ peers: 2, options: { persistShared: './data' } })
+  for (let ms = 0; ms < 20; ms++) {
+    sim.restart(0).map('flags').set('key', ms)
+    await sim.run(ms)
+    const stopped = sim.peers[0]!.stop()
+    if (ms % 2 === 0) sim.crash(0)
+    else await stopped
+    await sim.run(50)
+  }
+  t.strictSame(sim.violations, [])
 })

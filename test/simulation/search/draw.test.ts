@@ -4,6 +4,7 @@ import { draw } from '../../../simulation/search/draw.js'
 import { features, type Plan, type Step } from '../../../simulation/search/plan.js'
 import { commandsIn } from '../../../simulation/search/rewrite.js'
 import { applySwitches, switchesFor } from '../../../simulation/search/switches.js'
+import { smallPersistenceValues } from '../../../simulation/search/thresholds.js'
 
 const plans = Array.from({ length: 300 }, (_, seed) => applySwitches(draw(seed), switchesFor(false)).plan)
 const sorted = (items: Iterable<string>) => [...new Set(items)].sort()
@@ -15,7 +16,10 @@ t.test('a seed gives the same plan each time, and that survives JSON', async (t)
 t.test('the switches leave plans with every feature, step, command and threshold', async (t) => {
   const steps = plans.flatMap((plan) => plan.steps)
   t.strictSame(sorted(plans.flatMap(({ world }) => world.features)), sorted(features))
-  t.strictSame(sorted(plans.flatMap(({ world }) => Object.keys(world.thresholds))), sorted(Object.keys(thresholds)))
+  t.strictSame(
+    sorted(plans.flatMap(({ world }) => Object.keys(world.thresholds))),
+    sorted(Object.keys(thresholds).filter((name) => !(name in smallPersistenceValues))),
+  )
   t.strictSame(sorted(steps.map((step) => (step.op === 'end' ? step.how : step.op))), [
     'catchUp',
     'clog',

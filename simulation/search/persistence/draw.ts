@@ -1,0 +1,164 @@
+/** Draws rounds of writes and faults, each followed by a restart of the whole cluster. */
+import { happens, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
+import { smallPersistenceValues, smallValues } from '../thresholds.js'
+import { dayMs, type Plan, type Step, type World } from './plan.js'
+
+const features = ['delete', 'ttl', 'default', 'add', 'earlyWrites', 'burst', 'crashLoop'] as const
+const faults = ['restart', 'cycle', 'fullDisk', 'skew', 'stall', 'partition', 'idle', 'orphan'] as const
+
+export function draw(seed: number): Plan {
+  const random = seededRandom(seed)
+  const oneOf = <T>(...items: T[]): T => pick(random, items) as T
+  const [hosts, disklessShare, loweredShare] = [oneOf(1, 2, 5, 5), oneOf(0, 0, 0.4), oneOf(0, 0.5, 0.8, 1)]
+  const { sliceSteps, fewKeysMax, pageBits, deletedBytesMin, abandonedRowsMin } = smallValues
+  const values = { ...smallPersistenceValues, sliceSteps, fewKeysMax, pageBits, deletedBytesMin, abandonedRowsMin }
+  const world: World = {
+    seed,
+    peers: Array.from({ length: oneOf(1, 2, 2, 3, 3, 5) }, (_, peer) => ({
+      host: peer % hosts,
+      persists: peer === 0 || !happens(random, disklessShare),
+    })),
+    thresholds: Object.fromEntries(
+      Object.entries(values)
+        .filter(() => happens(random, loweredShare))
+        .map(([name, small]) => [name, oneOf(...small)]),
+    ),
+  }
+  return { world, steps: new Script(world, random.fork('steps')).write(oneOf(2, 4, 8)) }
+}
+
+class Script {
+  readonly #random: Random
+  readonly #peers: readonly number[]
+  readonly #features: readonly (typeof features)[number][]
+  readonly #faults: readonly (typeof faults)[number][]
+  readonly #keyCount: number
+  readonly #steps: Step[] = []
+
+  constructor(world: World, random: Random) {
+    this.#random = random
+    this.#peers = [...world.peers.keys()]
+    this.#features = features.filter(() => happens(random, 0.6))
+    this.#faults = shuffle(random, [...faults]).slice(0, this.#oneOf(0, 1, 2, 3, faults.length))
+    this.#keyCount = this.#oneOf(2, 8, 50)
+  }
+
+  write(rounds: number): Step[] {
+    for (let round = 0; round < rounds; round++) {
+      // A peer that misses a round returns with an outdated disk.
+      for (const peer of this.#shuffled()) if (this.#happens(0.85)) this.#start(peer)
+      if (this.#happens(0.3)) this.#steps.push({ op: 'settle' })
+      for (let left = this.#oneOf(0, 5, 20, 50); left > 0; left--) this.#act(this.#oneOf(...this.#peers))
+      const isSimultaneous = this.#happens(0.5)
+      for (const peer of this.#shuffled()) {
+        if (this.#faults.includes('cycle') && this.#happens(0.5))
+          this.#steps.push({ op: 'stop', peer }, { op: 'await', peer })
+        else this.#end(peer)
+        if (!isSimultaneous) this.#pause()
+      }
+      this.#steps.push({ op: 'downtime', ms: this.#oneOf(0, 1_000, 100_000, dayMs / 2, 3 * dayMs, 90 * dayMs) })
+      if (this.#faults.includes('skew')) this.#skew(this.#oneOf(...this.#peers))
+    }
+    for (const peer of this.#shuffled()) this.#start(peer)
+    return this.#steps
+  }
+
+  #act(peer: number): void {
+    if (this.#happens(0.15)) return this.#fault(peer)
+    const count = this.#features.includes('burst') && this.#happens(0.1) ? 40 : 1
+    for (let i = 0; i < count; i++) this.#change(peer)
+    if (this.#happens(0.3)) this.#steps.push({ op: 'flush', peer })
+    this.#pause()
+  }
+
+  #change(peer: number): void {
+    const kind = this.#oneOf('set', ...this.#features)
+    const target = { peer, map: this.#oneOf('plain', 'brief'), key: `k${this.#random.below(this.#keyCount)}` }
+    const value = { ...target, bytes: this.#oneOf(0, 0, 30, 2_000) }
+    if (kind === 'add') this.#steps.push({ op: 'add', peer })
+    else if (kind === 'delete') this.#steps.push({ op: 'delete', ...target })
+    else if (kind === 'ttl')
+      this.#steps.push({ op: 'set', ...value, ttlMs: this.#oneOf(50, 5_000, 600_000, 10 * dayMs) })
+    else this.#steps.push({ op: kind === 'default' ? kind : 'set', ...value })
+  }
+
+  #fault(peer: number): void {
+    const steps = this.#steps
+    switch (pick(this.#random, this.#faults)) {
+      case 'restart':
+        this.#end(peer)
+        return this.#start(peer)
+      case 'cycle':
+        steps.push({ op: 'stop', peer })
+        if (this.#happens(0.7)) steps.push({ op: 'await', peer })
+        this.#pause()
+        return void steps.push({ op: 'start', peer })
+      case 'fullDisk':
+        return void steps.push({ op: this.#oneOf('fillDisk', 'freeDisk', 'freeDisk'), peer })
+      case 'skew':
+        return this.#skew(peer)
+      case 'stall':
+        return void steps.push({ op: 'stall', peer, ms: this.#oneOf(5, 50, 3_000) })
+      case 'partition':
+        return void steps.push({ op: 'partition', peers: this.#peers.filter(() => this.#happens(0.5)) })
+      case 'idle':
+        return void steps.push({ op: 'wait', ms: this.#oneOf(6_000, 20_000, 70_000) })
+      case 'orphan':
+        if (this.#happens(0.3)) this.#orphan(peer)
+        return
+      case undefined:
+    }
+  }
+
+  /** Leaves a write that other peers can only get from the file. */
+  #orphan(peer: number): void {
+    this.#steps.push({ op: 'partition', peers: [peer] })
+    this.#change(peer)
+    this.#steps.push({ op: 'flush', peer }, { op: 'await', peer }, { op: 'kill', peer }, { op: 'wait', ms: 310_000 })
+  }
+
+  #skew(peer: number): void {
+    this.#steps.push({ op: 'skew', peer, ms: this.#oneOf(-1, 1) * this.#oneOf(2_000, 3_600_000, 40 * dayMs) })
+  }
+
+  #start(peer: number): void {
+    while (this.#features.includes('crashLoop') && this.#happens(0.5)) {
+      const ms = this.#random.below(this.#oneOf(150, 500)) / 10
+      this.#steps.push({ op: 'spawn', peer }, { op: 'start', peer }, { op: 'wait', ms })
+      this.#steps.push({ op: this.#oneOf('kill', 'powerOff'), peer })
+    }
+    this.#steps.push({ op: 'spawn', peer })
+    while (this.#features.includes('earlyWrites') && this.#happens(0.5)) this.#change(peer)
+    this.#steps.push({ op: 'start', peer })
+    if (this.#happens(0.4)) this.#steps.push({ op: 'await', peer })
+    this.#pause()
+  }
+
+  #end(peer: number): void {
+    const op = this.#oneOf('stop', 'flush', undefined)
+    if (op !== undefined) {
+      this.#steps.push({ op, peer })
+      if (this.#happens(0.7)) this.#steps.push({ op: 'await', peer })
+      else this.#pause()
+    }
+    this.#steps.push({ op: this.#oneOf('kill', 'powerOff', 'powerOff'), peer })
+  }
+
+  /** Most pauses last only a few disk operations, so that the next step interrupts a load, a save or a compaction. */
+  #pause(): void {
+    const ms = this.#random.below(10 * this.#oneOf(0.1, 2, 10, 10, 30, 200, 1_500)) / 10
+    if (ms > 0) this.#steps.push({ op: 'wait', ms })
+  }
+
+  #shuffled(): number[] {
+    return shuffle(this.#random, [...this.#peers])
+  }
+
+  #happens(chance: number): boolean {
+    return happens(this.#random, chance)
+  }
+
+  #oneOf<const T>(...items: T[]): T {
+    return pick(this.#random, items) as T
+  }
+}

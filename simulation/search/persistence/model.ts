@@ -1,0 +1,124 @@
+import type { Findings } from '../findings.js'
+import type { Rule } from './rules.js'
+
+/** A TTL travels as time left, so a message that a partition or a stall holds up extends it. */
+const lateMs = 60_000
+/** Lifetimes are rounded whenever they are sent or saved. */
+const roundingMs = 100
+
+/** One write to a map. */
+export interface Write {
+  /** The names of the map and the key. */
+  readonly key: string
+  /** Unique to this write; undefined for a deletion. */
+  readonly value: string | undefined
+  /** The timestamp that the writer assigned. The main search checks that timestamps order writes correctly. */
+  readonly stamp: number
+  readonly at: number
+  /** When it becomes a tombstone; Infinity if never. */
+  readonly endsAt: number
+  readonly tombstoneMs: number
+  readonly agesInDowntime: boolean
+}
+
+/** What a program reads through the public API. */
+export interface View {
+  readonly values: ReadonlyMap<string, string>
+  readonly counts: ReadonlyMap<string, number>
+}
+
+/** A lower bound on the state of a peer or a disk. Counters only grow in this search, so their values are ordered. */
+export class Floor {
+  readonly writes = new Map<string, Write>()
+  readonly counts = new Map<string, number>()
+
+  add(write: Write): void {
+    if (write.stamp > (this.writes.get(write.key)?.stamp ?? 0)) this.writes.set(write.key, write)
+  }
+
+  merge(other: Floor): this {
+    for (const write of other.writes.values()) this.add(write)
+    for (const [name, count] of other.counts) this.counts.set(name, Math.max(count, this.counts.get(name) ?? 0))
+    return this
+  }
+}
+
+/** Records every write of a run, and decides whether a view is consistent with them. */
+export class Model {
+  /** The sum of all additions, by counter. */
+  readonly added = new Map<string, number>()
+  /** The periods in which no peer ran. */
+  readonly downtimes: { readonly from: number; readonly to: number }[] = []
+  readonly clockJumps: { readonly at: number; readonly ms: number }[] = []
+  readonly #writes = new Map<string, Write[]>()
+  readonly #findings: Findings<Rule>
+  readonly #hasOnePeer: boolean
+
+  constructor(findings: Findings<Rule>, hasOnePeer: boolean) {
+    this.#hasOnePeer = hasOnePeer
+    this.#findings = findings
+  }
+
+  record(write: Write): void {
+    this.#writes.set(write.key, [...this.writesOf(write.key), write])
+  }
+
+  writesOf(key: string): readonly Write[] {
+    return this.#writes.get(key) ?? []
+  }
+
+  /** The write that a value came from. */
+  sourceOf(key: string, value: string | undefined): Write | undefined {
+    return value === undefined ? undefined : this.writesOf(key).find((write) => write.value === value)
+  }
+
+  judge(reader: string, { values, counts }: View, floor: Floor, now: number): void {
+    const { check, tally } = this.#findings
+    for (const [name, count] of counts) {
+      const [least, most] = [floor.counts.get(name) ?? 0, this.added.get(name) ?? 0]
+      check('countsOnce', count <= most, now, () => `${reader} reads ${name} as ${count}, but ${most} was added`)
+      check('survives', count >= least, now, () => `${reader} reads ${name} as ${count}, expected at least ${least}`)
+    }
+    for (const [key, value] of values) {
+      const write = this.sourceOf(key, value)
+      check('intact', write !== undefined, now, () => `${reader} reads ${key} as ${value.slice(0, 40)}`)
+      if (write === undefined || write.endsAt === Infinity) continue
+      const isInTime = now < write.endsAt + lateMs + this.#jumpedMs(write, -1)
+      check('expires', isInTime, now, () => `${reader} still reads ${key} as ${describe(write)}`)
+    }
+    for (const [key, least] of floor.writes) {
+      const read = this.sourceOf(key, values.get(key))
+      const candidates = this.writesOf(key).filter(({ stamp }) => stamp >= least.stamp)
+      const rule = least.endsAt <= now ? 'staysDeleted' : 'survives'
+      const holds = candidates.some((write) => (read === undefined ? this.#earliestEnd(write) <= now : write === read))
+      // Only another peer can bring back a replaced value. A peer's own files never may.
+      const isFromOwnFile = this.#hasOnePeer && read !== undefined && read.at < least.at
+      const isExcused = !holds && !isFromOwnFile && candidates.some((write) => this.#mayBeForgotten(write, now))
+      if (isExcused) tally.addAll('excused', { [rule]: 1 })
+      else check(rule, holds, now, () => `${reader} reads ${key} as ${describe(read)}, despite ${describe(least)}`)
+    }
+  }
+
+  /** Once a tombstone is forgotten, any older copy of its key may return. */
+  #mayBeForgotten(write: Write, now: number): boolean {
+    const endedAt = this.#earliestEnd(write)
+    let ageMs = now - endedAt
+    if (write.agesInDowntime) return ageMs >= write.tombstoneMs
+    for (const { from, to } of this.downtimes) ageMs -= Math.max(0, to - Math.max(from, endedAt))
+    return ageMs >= write.tombstoneMs
+  }
+
+  #earliestEnd(write: Write): number {
+    return write.endsAt - roundingMs - (write.value === undefined ? 0 : this.#jumpedMs(write, 1))
+  }
+
+  /** How far clocks have jumped in one direction since a write. Only the wall clock can measure downtime. */
+  #jumpedMs(write: Write, direction: 1 | -1): number {
+    return this.clockJumps.reduce((sum, { at, ms }) => sum + (at >= write.at ? Math.max(0, direction * ms) : 0), 0)
+  }
+}
+
+function describe(write: Write | undefined): string {
+  if (write === undefined) return 'missing'
+  return `${write.value?.trimEnd() ?? 'the deletion'} (written at ${write.at.toFixed(1)} ms)`
+}

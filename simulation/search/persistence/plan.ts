@@ -1,0 +1,50 @@
+import type { Threshold } from '../../../lib/common/pure/thresholds.js'
+
+export interface Plan {
+  readonly world: World
+  readonly steps: readonly Step[]
+}
+
+export interface World {
+  readonly seed: number
+  /** Peers with the same `host` share a directory, a wall clock and a power supply. */
+  readonly peers: readonly { readonly host: number; readonly persists: boolean }[]
+  readonly thresholds: Partial<Record<Threshold, number>>
+}
+
+export const dayMs = 86_400_000
+
+/** The maps of every program, with their `deletionMS`. */
+export const deletionMsOf = { plain: undefined, brief: 30_000 } as const
+
+export type MapName = keyof typeof deletionMsOf
+
+export type MapCommand = { readonly map: MapName; readonly key: string } & (
+  | { readonly op: 'set' | 'default'; readonly bytes: number; readonly ttlMs?: number }
+  | { readonly op: 'delete' }
+)
+
+export type Command = MapCommand | { readonly op: 'add' | 'flush' | 'start' | 'stop' }
+
+type PeerStep =
+  | Command
+  /** Creates a process without starting its peer. */
+  | { readonly op: 'spawn' }
+  /** Kills the process. Its unsynced writes stay in the host's cache. */
+  | { readonly op: 'kill' }
+  /** Kills all processes of the peer's host, and damages their unsynced writes. */
+  | { readonly op: 'powerOff' }
+  /** Waits for the peer's pending `ready()`, `flushShared()` and `stop()`. */
+  | { readonly op: 'await' }
+  | { readonly op: 'fillDisk' | 'freeDisk' }
+  | { readonly op: 'skew' | 'stall'; readonly ms: number }
+
+/** A step that doesn't apply to its peer's state is skipped, so any subset of a plan is a valid plan. */
+export type Step =
+  | (PeerStep & { readonly peer: number })
+  | { readonly op: 'wait'; readonly ms: number }
+  /** Kills all processes except those whose peer has stopped cleanly, and then waits. */
+  | { readonly op: 'downtime'; readonly ms: number }
+  | { readonly op: 'partition'; readonly peers: readonly number[] }
+  /** Repairs the network and the disks, and checks that the running peers get each other's data. */
+  | { readonly op: 'settle' }
