@@ -314,7 +314,7 @@ t.test('with persistShared, a stop or a crash at any point of the load causes no
     await sim.run(ms)
     const stopped = sim.peers[0]!.stop()
     if (ms % 2 === 0) sim.crash(0)
-    else await stopped
+    await stopped
     await sim.run(50)
   }
   t.strictSame(sim.violations, [])

@@ -2,6 +2,7 @@
 import { offAbort, onAbort } from '../../common/async/abort.js'
 import { outsideRequest } from '../../common/async/context.js'
 import { Semaphore } from '../../common/async/semaphore.js'
+import { deferred } from '../../common/async/wait.js'
 import type { Directory } from '../../common/disk/directory.js'
 import { RealDirectory } from '../../common/disk/real-directory.js'
 import { codeOf } from '../../common/thrown.js'
@@ -78,13 +79,16 @@ export class Persistence {
    */
   async open(signal: AbortSignal): Promise<void> {
     const opened = this.#lock.run(() => this.#open())
-    const cancelled = (): void => void this.#awaited(opened)
+    // A stop waits for this method, even if a simulated crash keeps `opened` from ever settling.
+    const crashed = deferred()
+    const cancelled = (): void => void this.#awaited(opened).then(() => crashed.reject(signal.reason))
     if (signal.aborted) cancelled()
     else onAbort(signal, cancelled)
     try {
-      await opened
+      await Promise.race([opened, crashed.promise])
     } catch (error) {
-      if (signal.aborted && !this.#isSaved) this.#warnings.push(reports.unsavedAtStop(this.#peer.name, error))
+      const isLost = signal.aborted && error !== signal.reason && !this.#isSaved
+      if (isLost) this.#warnings.push(reports.unsavedAtStop(this.#peer.name, error))
       throw error
     } finally {
       offAbort(signal, cancelled)
