@@ -6,7 +6,7 @@ import { sharesMax } from '../counter.js'
 
 /** About what a share counts toward `maxSharedBytes`. */
 const shareBytes = entryOverheadBytes + 24
-/** Collapsing turns shares into tombstones, so the warning must come while they fit the tombstone budget of 1/4. */
+/** Collapsing counters needs downtime, so the warning comes early. */
 const warningFraction = 1 / 5
 
 /** Warns well before the shares that restarts leave in counters reach a limit. */
@@ -28,6 +28,6 @@ function warning(usage: string): Report {
     code: 'ERR_TOO_LARGE',
     subject: 'counter shares',
     cause: `${usage}, and each restarted process adds more`,
-    remedy: 'collapse the counters as docs/persistence.md describes, or delete those you no longer need',
+    remedy: 'collapse the counters as docs/persistence.md describes',
   }
 }
