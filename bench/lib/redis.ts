@@ -1,4 +1,7 @@
+import { once } from 'node:events'
+import { connect } from 'node:net'
 import { requireRival } from './rivals.js'
+import { until } from './time.js'
 
 /** The part of an ioredis connection that the benchmarks use. */
 export interface Redis {
@@ -13,6 +16,8 @@ export interface Redis {
   incr(key: string): Promise<number>
   info(section: string): Promise<string>
   ping(): Promise<unknown>
+  bgrewriteaof(): Promise<unknown>
+  disconnect(): void
 }
 
 /** Connects to a Redis server on loopback. Automatic pipelining helps many commands, and delays a single one. */
@@ -21,6 +26,24 @@ export async function connectRedis(port: number, { enableAutoPipelining = true }
   const redis = new Redis({ host: '127.0.0.1', port, enableAutoPipelining })
   await redis.ping()
   return redis
+}
+
+/** Waits until a server has loaded its data. The ready check in ioredis retries too slowly to time a restart. */
+export async function untilLoaded(port: number): Promise<void> {
+  const socket = connect(port, '127.0.0.1')
+  const isLoaded = async (): Promise<boolean> => {
+    socket.write('DBSIZE\r\n')
+    return String(await once(socket, 'data')).startsWith(':')
+  }
+  await until('Redis loads its data', isLoaded, 60_000, 2).finally(() => socket.destroy())
+}
+
+/** Compacts a server's append-only file. */
+export async function rewriteLog(port: number): Promise<void> {
+  const redis = await connectRedis(port)
+  await redis.bgrewriteaof()
+  const isDone = async (): Promise<boolean> => /^aof_rewrite_in_progress:0/m.test(await redis.info('persistence'))
+  await until('Redis rewrites its log', isDone, 60_000).finally(() => redis.disconnect())
 }
 
 /** The bytes that a Redis server has allocated. */

@@ -43,6 +43,12 @@ export const rivals = {
     program: redisServer,
     how: '`appendfsync always`: each write is on disk before it counts',
   },
+  redisAof: {
+    title: 'Redis with AOF',
+    packages: ['ioredis'],
+    program: redisServer,
+    how: '`appendfsync everysec`: the append-only file is synced once per second',
+  },
   redisAdapter: {
     title: 'Redis adapter',
     packages: ['@socket.io/redis-adapter', 'redis'],

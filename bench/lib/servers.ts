@@ -25,8 +25,11 @@ process.on('exit', () => {
 /** When Redis writes its log to disk: never, once a second, or before each response. */
 export type Fsync = 'never' | 'everysec' | 'always'
 
-/** Starts a Redis server on a free port, without a limit for slow subscribers. */
-export async function startRedis({ fsync = 'never' }: { fsync?: Fsync } = {}): Promise<Server> {
+/** Starts a Redis server on a free port, without a limit for slow subscribers. A given `directory` outlives it. */
+export async function startRedis({
+  fsync = 'never',
+  directory,
+}: { fsync?: Fsync; directory?: string } = {}): Promise<Server> {
   const [port = 0] = await freePorts(1)
   return start('redis-server', port, (folder) => [
     '--bind',
@@ -34,7 +37,7 @@ export async function startRedis({ fsync = 'never' }: { fsync?: Fsync } = {}): P
     '--port',
     `${port}`,
     '--dir',
-    folder,
+    directory ?? folder,
     '--save',
     '',
     '--loglevel',

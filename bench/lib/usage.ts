@@ -33,4 +33,9 @@ export async function usedBytes(): Promise<number> {
   return heapUsed + external
 }
 
+/** Peak resident memory of this process, on Linux. `maxRSS` would include the parent's memory from before the fork. */
+export function peakBytes(): number {
+  return Number(/^VmHWM:\s+(\d+) kB/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1]) * 1_024
+}
+
 const sum = (numbers: readonly number[]): number => numbers.reduce((total, each) => total + each, 0)

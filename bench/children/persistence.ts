@@ -1,0 +1,82 @@
+/** A peer with one map, or a Redis client with one hash. Both write numbered values and verify them after a restart. */
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { Telepathine } from '../../lib/index.js'
+import { keyName, payload } from '../lib/payload.js'
+import { connectRedis } from '../lib/redis.js'
+import { serve } from '../lib/serve.js'
+import { sleep, stopwatch, until, type Elapsed } from '../lib/time.js'
+import { Turns } from '../lib/turns.js'
+import { peakBytes, usedBytes } from '../lib/usage.js'
+import { verify, type Writes } from '../lib/writes.js'
+
+/** Small enough that the benchmark's own loop doesn't block the event loop. */
+const writesPerTurn = 100
+const redisWritesInFlight = 1_000
+
+let peer: Telepathine
+let isPersistent = false
+let turns: Turns
+
+const commands = {
+  /** Returns the time until the peer is ready, which includes loading the directory. */
+  async start(directory: string | false, seeds: string[] = []): Promise<Elapsed> {
+    isPersistent = directory !== false
+    const watch = stopwatch()
+    peer = await new Telepathine(0, seeds, { persistShared: directory }).start().ready()
+    return watch()
+  },
+
+  joined: async () => (await peer.joined()).name,
+
+  /** Returns the time until the last write is on disk. With `pauseMs`, it sleeps after every write. */
+  async write({ first, count, keys }: Writes, pauseMs = 0): Promise<Elapsed> {
+    const map = peer.map('bench')
+    const watch = stopwatch()
+    for (let n = first; n < first + count; n++) {
+      if (!map.set(keyName(n % keys), payload(n))) await new Promise((resolve) => peer.once('drain', resolve))
+      if (pauseMs > 0) await sleep(pauseMs)
+      else if ((n + 1) % writesPerTurn === 0) await nextTurn()
+    }
+    await commands.flush()
+    return watch()
+  },
+
+  async flush(): Promise<void> {
+    if (isPersistent) await peer.flushShared()
+  },
+
+  verify: (writes: Writes) => verify(peer.map('bench'), writes),
+
+  usedBytes,
+  peakBytes,
+  watchTurns: () => void (turns = new Turns()),
+  longestTurn: () => turns.longest(),
+
+  /** Returns the time until the last response, which Redis sends before it syncs. */
+  async writeToRedis(port: number, { first, count, keys }: Writes): Promise<Elapsed> {
+    const redis = await connectRedis(port)
+    const watch = stopwatch()
+    let next = first
+    const writeRest = async (): Promise<void> => {
+      for (let n = next++; n < first + count; n = next++) await redis.hset('bench', keyName(n % keys), payload(n))
+    }
+    await Promise.all(Array.from({ length: redisWritesInFlight }, writeRest))
+    const taken = watch()
+    // Redis buffers writes while a sync is in progress, and the kill that follows would lose them.
+    const isWritten = async (): Promise<boolean> => /^aof_buffer_length:0\b/m.test(await redis.info('persistence'))
+    await until('Redis writes its buffer', isWritten, 60_000)
+    redis.disconnect()
+    return taken
+  },
+
+  async verifyRedis(port: number, writes: Writes): Promise<void> {
+    const redis = await connectRedis(port)
+    verify(new Map(Object.entries(await redis.hgetall('bench'))), writes)
+    redis.disconnect()
+  },
+}
+
+/** Commands for the parent process. */
+export type PersistenceCommands = typeof commands
+
+serve(commands)

@@ -1,0 +1,319 @@
+/**
+ * Measures shared maps with the `persistShared` option. Every part kills the writer, restarts it from its directory,
+ * and verifies all values.
+ *
+ * - `writes`, `restart`: write throughput and restart time, compared with Redis and its append-only file
+ * - `growth`: load time, directory size and memory per key, at 100,000 and at a million keys
+ * - `stalls`: the longest event-loop block while writing, compacting and loading a million keys
+ * - `cpu`: CPU time per write, with and without the option
+ *
+ *     node --import tsx bench/persistence.ts [--rivals] [--quick] [writes restart growth stalls cpu]
+ */
+import { readdirSync, rmSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import type { PersistenceCommands } from './children/persistence.js'
+import { childFlags } from './lib/arguments.js'
+import { endAll, spawnChild, type Child } from './lib/child.js'
+import { scratchFolder } from './lib/folders.js'
+import { anew, inTurns, type Values } from './lib/in-turns.js'
+import { rewriteLog, untilLoaded } from './lib/redis.js'
+import { readArguments, report, type Figure } from './lib/report.js'
+import { startRedis, type Server } from './lib/servers.js'
+import { writeNumber } from './lib/table.js'
+import { now } from './lib/time.js'
+import { turnFlags } from './lib/turns.js'
+import { usageOf } from './lib/usage.js'
+import type { Writes } from './lib/writes.js'
+
+type Process = Child<PersistenceCommands>
+
+const parts = { writes: throughput, restart, growth, stalls, cpu }
+const args = readArguments(Object.keys(parts))
+const sized = (count: number): number => (args.quick ? count / 20 : count)
+const rounds = (usual: number): { rounds: number } => ({ rounds: args.repetitions ?? usual })
+const [usualKeys, manyKeys] = [sized(100_000), sized(1_000_000)]
+const directory = scratchFolder()
+
+const spawn = (execArgv: string[] = []): Promise<Process> => spawnChild('persistence', { execArgv })
+const spawnRedis = (): Promise<Server> => startRedis({ fsync: 'everysec', directory })
+const fill = (keys: number): Writes => ({ first: 0, count: keys, keys })
+
+async function throughput(): Promise<Figure[]> {
+  const count = sized(300_000)
+  const [warmUp, writes] = withWarmUp(count, 'new keys')
+
+  async function ours(): Promise<Values<'rate' | 'cpuUs'>> {
+    const writer = await startEmpty()
+    await writer.call('write', warmUp)
+    const { ms, cpuMs } = await writer.call('write', writes)
+    await kill(writer)
+    await restartPeer(writes)
+    return { rate: (count * 1_000) / ms, cpuUs: (cpuMs * 1_000) / count }
+  }
+
+  async function redis(): Promise<Values<'rate' | 'cpuUs'>> {
+    emptyDirectory()
+    const [server, client] = [await spawnRedis(), await spawn()]
+    await client.call('writeToRedis', server.port, warmUp)
+    const before = usageOf(server.pid).cpuMs
+    const { ms } = await client.call('writeToRedis', server.port, writes)
+    const cpuMs = usageOf(server.pid).cpuMs - before
+    await kill(server)
+    await restartRedis(client, writes)
+    await client.end()
+    return { rate: (count * 1_000) / ms, cpuUs: (cpuMs * 1_000) / count }
+  }
+
+  const columns = await inTurns(args, { ours: anew(ours), redisAof: anew(redis) }, rounds(5))
+  return [
+    {
+      name: 'write throughput',
+      unit: '1/s',
+      better: 'more',
+      ...columns('rate'),
+      note: 'ours writes in its own process and waits for the final sync; Redis is called over loopback and does not',
+    },
+    { name: 'CPU per write', unit: 'µs', ...columns('cpuUs'), note: 'for Redis, the server without its client' },
+  ]
+}
+
+async function restart(): Promise<Figure[]> {
+  type Restart = Values<'logMs' | 'compactedMs' | 'bytes'>
+  const writes = fill(usualKeys)
+
+  async function ours(): Promise<Restart> {
+    await save(writes)
+    return { logMs: await restartPeer(writes), bytes: diskBytes() / usualKeys, compactedMs: await restartPeer(writes) }
+  }
+
+  async function redis(): Promise<Restart> {
+    emptyDirectory()
+    const [server, client] = [await spawnRedis(), await spawn()]
+    await client.call('writeToRedis', server.port, writes)
+    await kill(server)
+    const logMs = await restartRedis(client, writes)
+    const compactedMs = await restartRedis(client, writes)
+    await client.end()
+    return { logMs, bytes: diskBytes() / usualKeys, compactedMs }
+  }
+
+  const columns = await inTurns(args, { ours: anew(ours), redisAof: anew(redis) }, rounds(5))
+  return [
+    {
+      name: `restart after a kill, ${writeNumber(usualKeys)} keys`,
+      unit: 'ms',
+      ...columns('logMs'),
+      note: 'from spawning the process until the data is readable',
+    },
+    { name: 'restart from a compacted file', unit: 'ms', ...columns('compactedMs') },
+    { name: 'compacted file size per key', unit: 'bytes', ...columns('bytes') },
+  ]
+}
+
+async function growth(): Promise<Figure[]> {
+  const units = { 'load time': 'µs', 'load CPU': 'µs', directory: 'bytes', memory: 'bytes', 'peak RSS': 'bytes' }
+  type Quantity = keyof typeof units
+  const quantities = Object.keys(units) as Quantity[]
+
+  async function load(keys: number): Promise<Record<Quantity, number>> {
+    await save(fill(keys))
+    const savedBytes = diskBytes()
+    const reader = await spawn(['--expose-gc'])
+    const [usedBefore, peakBefore] = [await reader.call('usedBytes'), await reader.call('peakBytes')]
+    const { ms, cpuMs } = await reader.call('start', directory)
+    await reader.call('flush')
+    const [used, peak] = [await reader.call('usedBytes'), await reader.call('peakBytes')]
+    await reader.call('verify', fill(keys))
+    await reader.end()
+    return {
+      'load time': (ms * 1_000) / keys,
+      'load CPU': (cpuMs * 1_000) / keys,
+      directory: savedBytes / keys,
+      memory: (used - usedBefore) / keys,
+      'peak RSS': (peak - peakBefore) / keys,
+    }
+  }
+
+  async function ours(): Promise<Values<string>> {
+    const [usual, many] = [await load(usualKeys), await load(manyKeys)]
+    return Object.fromEntries(
+      quantities.flatMap((name) => [
+        [name, many[name]],
+        [`${name} ratio`, many[name] / usual[name]],
+      ]),
+    )
+  }
+
+  const columns = await inTurns(args, { ours: anew(ours) }, rounds(3))
+  return quantities.flatMap((name) => [
+    { name: `${name} per key, ${writeNumber(manyKeys)} keys`, unit: units[name], ...columns(name) },
+    { name: `${name} per key, relative to ${writeNumber(usualKeys)}`, unit: 'times', ...columns(`${name} ratio`) },
+  ])
+}
+
+async function stalls(): Promise<Figure[]> {
+  const phases = ['writing without the option', 'writing', 'compacting', 'loading'] as const
+
+  async function startWatched(persistShared: string | false): Promise<Process> {
+    const child = await spawn(turnFlags)
+    await child.call('watchTurns')
+    await child.call('start', persistShared)
+    await child.call('flush')
+    return child
+  }
+
+  async function ours(): Promise<Values<(typeof phases)[number]>> {
+    let writes = fill(manyKeys)
+    const plain = await startWatched(false)
+    await plain.call('longestTurn')
+    await plain.call('write', writes)
+    const without = await plain.call('longestTurn')
+    await plain.end()
+
+    emptyDirectory()
+    const writer = await startWatched(directory)
+    await writer.call('longestTurn')
+    await writer.call('write', writes)
+    const writing = await writer.call('longestTurn')
+    // Compaction replaces the file, so keys are overwritten until the old one is gone.
+    const oldFiles = readdirSync(directory)
+    while (readdirSync(directory).some((name) => oldFiles.includes(name))) {
+      writes = { first: writes.first + writes.count, count: manyKeys / 10, keys: manyKeys }
+      if (writes.first > 10 * manyKeys) throw new Error(`the file was not compacted after ${writes.first} writes`)
+      await writer.call('write', writes)
+    }
+    const compacting = await writer.call('longestTurn')
+    await kill(writer)
+
+    const reader = await startWatched(directory)
+    const loading = await reader.call('longestTurn')
+    await reader.call('verify', writes)
+    await reader.end()
+    return { 'writing without the option': without, writing, compacting, loading }
+  }
+
+  const columns = await inTurns(args, { ours: anew(ours) }, rounds(3))
+  return phases.map((phase) => ({ name: `longest event-loop block, ${phase}`, unit: 'ms', ...columns(phase) }))
+}
+
+async function cpu(): Promise<Figure[]> {
+  const workloads: Record<string, Workload> = {
+    'distinct keys': { target: 'new keys', count: sized(200_000) },
+    'distinct keys, two peers': { target: 'new keys', count: sized(200_000), hasReplica: true },
+    'hot key': { target: 'one key', count: sized(500_000) },
+    'hot key, 100 writes/s': { target: 'one key', count: sized(400), pauseMs: 10 },
+  }
+  const figures: Figure[] = []
+  for (const [name, workload] of Object.entries(workloads)) {
+    const measure = async (round: number): Promise<Values<'with' | 'without' | 'ratio'>> => {
+      const taken = { with: NaN, without: NaN }
+      const sides = ['with', 'without'] as const
+      for (const side of round % 2 === 0 ? sides : sides.toReversed()) {
+        taken[side] = await cpuUsPerWrite(workload, side === 'with' && directory)
+      }
+      return { ...taken, ratio: taken.with / taken.without }
+    }
+    const columns = await inTurns(args, { ours: async () => ({ measure }) }, rounds(5))
+    figures.push(
+      { name: `${name}: CPU per write without the option`, unit: 'µs', ...columns('without') },
+      { name: `${name}: with the option`, unit: 'times', ...columns('ratio') },
+    )
+  }
+  return figures
+}
+
+interface Workload {
+  readonly target: 'new keys' | 'one key'
+  readonly count: number
+  readonly pauseMs?: number
+  /** Whether a second peer receives the writes. Its CPU time isn't counted. */
+  readonly hasReplica?: boolean
+}
+
+async function cpuUsPerWrite(workload: Workload, persistShared: string | false): Promise<number> {
+  const { target, count, pauseMs = 0, hasReplica = false } = workload
+  const [warmUp, writes] = withWarmUp(count, target)
+  const writer = await startEmpty(persistShared)
+  const replicas = hasReplica ? [await spawn()] : []
+  for (const replica of replicas) {
+    await replica.call('start', false, [await writer.call('joined')])
+    await replica.call('joined')
+  }
+  await writer.call('write', warmUp)
+  const { cpuMs } = await writer.call('write', writes, pauseMs)
+  await kill(writer)
+  await endAll(replicas)
+  if (persistShared !== false) await restartPeer(writes)
+  return (cpuMs * 1_000) / count
+}
+
+function withWarmUp(count: number, target: Workload['target']): [warmUp: Writes, measured: Writes] {
+  const first = sized(50_000)
+  const keys = target === 'one key' ? 1 : first + count
+  return [
+    { first: 0, count: first, keys },
+    { first, count, keys },
+  ]
+}
+
+async function startEmpty(persistShared: string | false = directory): Promise<Process> {
+  emptyDirectory()
+  const child = await spawn()
+  await child.call('start', persistShared)
+  return child
+}
+
+/** Leaves the directory as a crash after these writes would. */
+async function save(writes: Writes): Promise<void> {
+  const writer = await startEmpty()
+  await writer.call('write', writes)
+  await kill(writer)
+}
+
+/** Returns the milliseconds until a new process has loaded the directory. Also verifies and compacts the data. */
+async function restartPeer(writes: Writes): Promise<number> {
+  const started = now()
+  const reader = await spawn()
+  await reader.call('start', directory)
+  const ms = now() - started
+  await reader.call('verify', writes)
+  await reader.call('flush')
+  await reader.end()
+  return ms
+}
+
+/** The equivalent of {@link restartPeer}. */
+async function restartRedis(client: Process, writes: Writes): Promise<number> {
+  const started = now()
+  const server = await spawnRedis()
+  try {
+    await untilLoaded(server.port)
+    const ms = now() - started
+    await client.call('verifyRedis', server.port, writes)
+    await rewriteLog(server.port)
+    return ms
+  } finally {
+    await server.end()
+  }
+}
+
+function kill(victim: Process | Server): Promise<void> {
+  // A killed process writes no CPU profile.
+  if (!childFlags.includes('--cpu-prof')) victim.signal('SIGKILL')
+  return victim.end()
+}
+
+function emptyDirectory(): void {
+  for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true })
+}
+
+function diskBytes(): number {
+  return readdirSync(directory, { recursive: true, encoding: 'utf8' })
+    .map((name) => statSync(join(directory, name)))
+    .reduce((sum, stats) => sum + (stats.isFile() ? stats.size : 0), 0)
+}
+
+const figures: Figure[] = []
+for (const [name, measure] of Object.entries(parts)) if (args.runs(name)) figures.push(...(await measure()))
+report('persistence', figures, args)
+process.exit()
