@@ -27,6 +27,11 @@ export class RealDirectory implements Directory {
   async prepare(): Promise<void> {
     const firstCreated = await mkdir(this.path, mkdirOptions)
     await access(this.path, constants.W_OK)
+    // The permission model applies a grant to a directory's files only if the directory existed at launch.
+    const inside = join(this.path, '*')
+    if (isRestricted() && !['fs.read', 'fs.write'].every((scope) => process.permission.has(scope, inside))) {
+      throw new Error(`pass ${inside} to --allow-fs-read and --allow-fs-write`)
+    }
     if (firstCreated === undefined) return
     for (let path = this.path; path.startsWith(firstCreated); path = dirname(path)) await syncDirectory(dirname(path))
   }

@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import t, { type Test } from 'tap'
 import { fileMs } from '../../fixtures/limits.js'
-import { releasedPackage, releases } from '../../fixtures/release.js'
+import { presentPackage, releasedPackage, releases } from '../../fixtures/release.js'
 import { freePorts, Script, scriptFile, sourceOf } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { Disks } from '../fixtures/persistent.js'
@@ -153,4 +153,22 @@ t.test('telepathine peer --persist-shared saves the writes of other peers', asyn
   await writer.stop()
   command.child.kill('SIGTERM')
   t.strictSame([await command.ended, await disks.read()], [0, { flag: true }])
+})
+
+t.test("under the permission model, the start fails unless the grant covers the directory's files", async (t) => {
+  const disks = new Disks(t)
+  const library = pathToFileURL(join(await presentPackage(t), 'dist/lib/index.js')).href
+  const code = `import { Telepathine } from '${library}'
+    const peer = await new Telepathine(0, [], { persistShared: process.argv[2] }).start().ready()
+    peer.counter('c').add()
+    process.exit()`
+  const path = await scriptFile(t, code)
+  const known = process.allowedNodeEnvironmentFlags
+  const flags = [known.has('--permission') ? '--permission' : '--experimental-permission', '--allow-fs-read=*']
+  if (known.has('--allow-net')) flags.push('--allow-net')
+  const run = (grant: string) => new Script(t, path, [disks.path('a')], {}, [], [...flags, `--allow-fs-write=${grant}`])
+  const rejected = run(disks.path('a'))
+  t.equal(await rejected.ended, 1)
+  t.match(rejected.stderr, /pass .*\* to --allow-fs-read and --allow-fs-write/)
+  t.strictSame([await run(disks.path('a', '*')).ended, await disks.read()], [0, { c: 1 }])
 })
