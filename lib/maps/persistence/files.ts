@@ -6,6 +6,12 @@
 import type { Directory, ReadableFile } from '../../common/disk/directory.js'
 import { codeOf } from '../../common/thrown.js'
 
+/**
+ * Minimum lifetime of a tombstone while the directory has another run's file. That run may have exited before the
+ * deletion, and it takes up to six minutes until its file is recognized as abandoned and merged.
+ */
+export const sharedDeletionMsMin = 10 * 60_000
+
 export function newName(directory: Directory): string {
   return `${directory.uniqueId()}.shared`
 }

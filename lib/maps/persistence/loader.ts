@@ -106,6 +106,13 @@ export class Loader {
     if (isSaved && merged.length > 0) await this.#directory.sync().catch(failed)
   }
 
+  /** Keeps tombstones for longer while other runs have files in the directory. Never rejects. */
+  async protectTombstones(ownName: string | undefined): Promise<void> {
+    const names = await this.#directory.list().catch(() => undefined)
+    const isShared = names?.some((name) => files.isDataFile(name) && name !== ownName) ?? true
+    this.#parts.store.deletionMsMin = isShared ? files.sharedDeletionMsMin : 0
+  }
+
   async #cleanUp({ name, size, isDamaged }: MergedFile, isSaved: boolean): Promise<void> {
     // A file that has grown is in use, and may have looked damaged only because a write was in flight.
     if ((await this.#directory.sizeOf(name)) !== size) return

@@ -257,6 +257,7 @@ export class Persistence {
       this.#failure = reports.saveError(this.#directory.path, cause)
     }
     await loader.cleanUp({ isSaved: this.#failure === undefined })
+    await loader.protectTombstones(journal.fileName)
   }
 
   /** Lets a simulation advance while the program awaits the disk. Resolves when `work` has settled, or in a crash. */

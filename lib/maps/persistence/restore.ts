@@ -7,6 +7,7 @@ import { isMapOrCounter, type TableStore } from '../../gossip/tables/store.js'
 import { EntryReader } from '../../gossip/tables/stream.js'
 import type { Table, Write } from '../../gossip/tables/table.js'
 import { copyBytes, Malformed, type Reader, writeText } from '../../gossip/wire/bytes.js'
+import { sharedDeletionMsMin } from './files.js'
 import type { Metadata } from './frames.js'
 import type { SavedFile } from './saved-file.js'
 
@@ -22,8 +23,10 @@ export interface RestoreTarget {
 
 /** Merges the newest data first, so that outdated values cause no `change`. Marks files with malformed entries. */
 export async function restore(files: readonly SavedFile[], { store, clock, apply }: RestoreTarget): Promise<void> {
-  for (const run of groupByRun(files)) {
-    const merger = new RunMerger(store, clock, run[0].latest)
+  const runs = groupByRun(files)
+  const graceMs = runs.length > 1 ? sharedDeletionMsMin : 0
+  for (const run of runs) {
+    const merger = new RunMerger(store, clock, run[0].latest, graceMs)
     let isSuperseded = false
     for (const file of run) {
       if (isSuperseded) {
@@ -61,13 +64,16 @@ export class RunMerger {
   readonly #store: TableStore
   readonly #clock: Time
   readonly #latest: Metadata
+  readonly #graceMs: number
   readonly #seen: KeyIndex
   readonly #fullKey = new Uint8Array(keyBytesMax)
 
-  constructor(store: TableStore, clock: Time, latest: Metadata) {
+  /** @param graceMs how long past its deadline a tombstone still hides the values in other runs' files */
+  constructor(store: TableStore, clock: Time, latest: Metadata, graceMs = 0) {
     this.#store = store
     this.#clock = clock
     this.#latest = latest
+    this.#graceMs = graceMs
     this.#seen = new KeyIndex(store.hashSeed, { moveRow() {}, truncateRows() {} }, store.slices)
   }
 
@@ -83,7 +89,7 @@ export class RunMerger {
       if (tables.at(-1) !== table) tables.push(table)
       if (!this.#isLastEntry(table, write)) return false
       write.deadline -= uptimeMs
-      return applyDowntime(table, write, downtimeMs, now)
+      return applyDowntime(table, write, downtimeMs, now) + (hidesLiveValue(write) ? this.#graceMs : 0) > now
     })
     try {
       reader.read(entries, now)
@@ -107,16 +113,15 @@ export class RunMerger {
 }
 
 /**
- * Adjusts a write's deadline for the time since its run ended, and returns whether the write still matters.
+ * Adjusts a write's deadline for the time since its run ended, and returns when the write stops mattering.
  *
  * Values keep expiring. A tombstone doesn't age, because another disk may still hold the value it hides. The exception
  * is an expiry that hides only expired values: remembering it for longer than other peers would remove their defaults.
  */
-function applyDowntime(table: Table, write: Write, downtimeMs: number, now: number): boolean {
-  const flags = flagsOf(write.source, write.start)
-  const isDeletion = (flags & Flag.deleted) !== 0
+function applyDowntime(table: Table, write: Write, downtimeMs: number, now: number): number {
+  const isDeletion = (flagsOf(write.source, write.start) & Flag.deleted) !== 0
   const aged = write.deadline - downtimeMs
-  if (isDeletion ? write.isEnd : (flags & Flag.lasting) === 0) write.deadline = aged
+  if (!hidesLiveValue(write)) write.deadline = aged
   else {
     // A value that expired during the downtime expires now, so that its tombstone gets its full lifetime.
     const earliest = isDeletion ? write.deadline : Math.min(write.deadline, now)
@@ -124,5 +129,10 @@ function applyDowntime(table: Table, write: Write, downtimeMs: number, now: numb
     // After `stop()` and `start()`, the table has the same write, but has let it age.
     table.prolong(write, earliest)
   }
-  return write.deadline + (isDeletion ? 0 : table.deletionMs) > now
+  return write.deadline + (isDeletion ? 0 : table.deletionMs)
+}
+
+/** Whether an older value could return without this write's tombstone. */
+function hidesLiveValue({ source, start, isEnd }: Write): boolean {
+  return !isEnd && (flagsOf(source, start) & (Flag.deleted | Flag.lasting)) !== 0
 }

@@ -94,6 +94,34 @@ t.test('overlapping runs in one directory keep the writes of both', async (t) =>
   t.strictSame([await disks.read(), disks.files().length, disks.warnings], [{ c: 16 }, 1, []])
 })
 
+for (const merger of ['the running peer', 'a starting peer']) {
+  t.test(`a short deletionMS holds until ${merger} has merged an abandoned file`, async (t) => {
+    const disks = new Disks(t)
+    const old = await disks.start()
+    for (const key of ['deleted', 'deleted remotely', 'expired']) old.map('m').set(key, 'old')
+    const next = await disks.start('a', [old])
+    await old.stop()
+    const diskless = await disks.start('none', [next], { persistShared: false })
+    diskless.map('m', { deletionMS: 10_000 }).delete('deleted remotely')
+    await diskless.stop()
+    next.map('m', { deletionMS: 10_000 }).delete('deleted')
+    next.map('m').set('expired', 'new', disks.clock.wall() + 60_000)
+    const work = async (ms: number): Promise<void> => {
+      disks.pass(ms, next)
+      next.counter('other').add()
+      await next.flushShared()
+    }
+    await work(0)
+    await work(179_000)
+    t.equal(disks.files().length, 2)
+    if (merger === 'a starting peer') return t.strictSame(await disks.read(), {})
+    await work(179_000)
+    t.strictSame([contentOf(next), disks.files().length], [{}, 1])
+    await work(20_000)
+    t.strictSame(next.mapNames(), [], 'the tombstones are forgotten once the directory is no longer shared')
+  })
+}
+
 t.test("a running peer takes over an abandoned file, so that it can't bring deleted keys back", async (t) => {
   const disks = new Disks(t)
   const old = await disks.start()
