@@ -42,7 +42,7 @@ export function loadSavedFile(bytes: Uint8Array): void {
   load(asFrame(bytes))
   assert.ok(store.bytes <= 20 * bytes.length, 'memory is proportional to the file')
   for (const table of store.all()) table.check()
-  for (const name of peer.mapNames()) assert.equal([...peer.map(name)].length, peer.map(name).size)
+  for (const name of peer.mapNames()) assert.equal([...peer.map(name).entries()].length, peer.map(name).size)
   for (const name of peer.counterNames()) assert.ok(Number.isFinite(peer.counter(name).value))
   assert.ok(load(Buffer.concat([...new FileEncoder(parts, { run: 'fuzz', file: 0 }).snapshot()])), 'it can be saved')
 }
