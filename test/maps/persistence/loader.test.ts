@@ -114,7 +114,10 @@ for (const merger of ['the running peer', 'a starting peer']) {
     await work(0)
     await work(179_000)
     t.equal(disks.files().length, 2)
-    if (merger === 'a starting peer') return void t.strictSame(await disks.read(), {})
+    if (merger === 'a starting peer') {
+      t.strictSame(await disks.read(), {})
+      return
+    }
     await work(179_000)
     t.strictSame([contentOf(next), disks.files().length], [{}, 1])
     await work(20_000)

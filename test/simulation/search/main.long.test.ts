@@ -5,7 +5,7 @@ import { present, releaseIn } from '../../../simulation/release.js'
 import { formatPlan, readPlan, type KeptPlan } from '../../../simulation/search/plan-file.js'
 import { recentFaults } from '../../../simulation/search/released-faults.js'
 import { hasRecentFaults, lacksPulls } from '../../../simulation/search/switches.js'
-import { besideReleases, releasedPackage } from '../../fixtures/release.js'
+import { besideReleases, releasedPackage, releases } from '../../fixtures/release.js'
 import { search } from './fixtures/search.js'
 
 /** Writes a kept plan to a file, with an earlier release for each start. */
@@ -52,8 +52,9 @@ t.test('the switches for 1.5.0 hide no fault of a later release', async (t) => {
 })
 
 t.test('only releases up to 1.6.0 are excused on low-bandwidth links', async (t) => {
-  t.ok(lacksPulls(await releaseIn(await releasedPackage('4c08375'))))
-  t.notOk(lacksPulls(await releaseIn(await releasedPackage('84d611b'))))
+  for (const { version, commit } of releases.filter((each) => ['1.6.0', '1.7.0'].includes(each.version))) {
+    t.equal(lacksPulls(await releaseIn(await releasedPackage(commit))), version === '1.6.0')
+  }
   t.notOk(lacksPulls(present))
 })
 
