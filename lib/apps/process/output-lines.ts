@@ -1,10 +1,14 @@
 import type { Readable } from 'node:stream'
+import { StringDecoder } from 'node:string_decoder'
 import { RateLimit } from './rate-limit.js'
 
-/** Limits on forwarded output: lines a second, and characters of each line. */
 const linesPerSecond = 100
-const lineLengthMax = 1_000
+/** Excludes the line ending. */
+const lineBytesMax = 64 * 1_024
+const truncated = `… [truncated at ${lineBytesMax / 1_024} KiB]`
 const dropped = `… further lines are dropped: the limit is ${linesPerSecond} a second`
+const lineFeed = 0x0a
+const carriageReturn = 0x0d
 
 /**
  * Splits a program's output into lines and forwards a limited number of them. Memory stays bounded even if the program
@@ -23,22 +27,37 @@ export class OutputLines {
 
   /** Reads a stream to its end. */
   follow(stream: Readable): void {
-    let rest = ''
-    stream.setEncoding('utf8')
-    stream.on('data', (text: string) => {
+    // The extra byte holds the CR that may follow a line of the maximum length.
+    const head = Buffer.alloc(lineBytesMax + 1)
+    let length = 0
+    const append = (chunk: Buffer, from: number, to: number): void => {
+      if (length < head.length) chunk.copy(head, length, from, to)
+      length += to - from
+    }
+    const endLine = (): void => {
+      const bytes = length
+      length = 0
+      if (this.#rate.allows(this.#now())) this.#line(decodeLine(head, bytes))
+      else if (this.#rate.count === linesPerSecond + 1) this.#line(dropped)
+    }
+    stream.on('data', (chunk: Buffer) => {
       let from = 0
-      for (let end = text.indexOf('\n'); end >= 0; end = text.indexOf('\n', from)) {
-        this.#pass(rest + text.slice(from, Math.min(end, from + lineLengthMax)))
-        rest = ''
+      for (let end = chunk.indexOf(lineFeed); end >= 0; end = chunk.indexOf(lineFeed, from)) {
+        append(chunk, from, end)
+        endLine()
         from = end + 1
       }
-      if (rest.length < lineLengthMax) rest += text.slice(from, from + lineLengthMax)
+      append(chunk, from, chunk.length)
     })
-    stream.on('end', () => rest !== '' && this.#pass(rest))
+    // A pipe that another process keeps open is destroyed, so it never emits `end`.
+    for (const event of ['end', 'close']) stream.on(event, () => length > 0 && endLine())
   }
+}
 
-  #pass(line: string): void {
-    if (this.#rate.allows(this.#now())) this.#line(line.replace(/\r$/, '').slice(0, lineLengthMax))
-    else if (this.#rate.count === linesPerSecond + 1) this.#line(dropped)
-  }
+/** Decodes a line of `length` bytes, of which `head` holds as many as fit. */
+function decodeLine(head: Buffer, length: number): string {
+  const end = head[length - 1] === carriageReturn ? length - 1 : length
+  if (end <= lineBytesMax) return head.toString('utf8', 0, end)
+  // The decoder omits a character that the limit splits.
+  return new StringDecoder().write(head.subarray(0, lineBytesMax)) + truncated
 }

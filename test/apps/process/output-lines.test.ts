@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { PassThrough } from 'node:stream'
 import t from 'tap'
 import { OutputLines } from '../../../lib/apps/process/output-lines.js'
@@ -30,14 +31,57 @@ t.test('joins lines that arrive in several chunks', async (t) => {
   t.strictSame(lines.at(-1), 'last')
 })
 
-t.test('keeps only the beginning of an endless line', async (t) => {
+const limit = 64 * 1_024
+const full = 'x'.repeat(limit)
+const mark = '… [truncated at 64 KiB]'
+const cases: [name: string, printed: string | Buffer, expected: string][] = [
+  ['keeps a line of exactly 64 KiB', full, full],
+  ['keeps 64 KiB of multi-byte characters', '😀'.repeat(limit / 4), '😀'.repeat(limit / 4)],
+  ['counts an invalid byte as one byte', Buffer.alloc(limit, 0xff), '\ufffd'.repeat(limit)],
+  ['marks a line that is one byte too long', `${full}y`, full + mark],
+  ['marks a line that continues after a CR at the limit', `${full}\ry`, full + mark],
+  ['truncates before a character that the limit splits', `${full.slice(3)}😀`, full.slice(3) + mark],
+]
+
+for (const [name, printed, expected] of cases) {
+  t.test(name, async (t) => {
+    const bytes = Buffer.concat([printed, '\n', printed, '\r\n\n', printed].map((part) => Buffer.from(part)))
+    for (const size of [999, limit, limit + 1, bytes.length]) {
+      const { lines, stream } = printedOf()
+      for (let at = 0; at < bytes.length; at += size) stream.write(bytes.subarray(at, at + size))
+      await once(stream.end(), 'close')
+      t.strictSame(lines, [expected, expected, '', expected], `in chunks of ${size} bytes`)
+    }
+  })
+}
+
+t.test('truncates a line of a gigabyte, and continues with the next', async (t) => {
   const { lines, write } = printedOf()
-  for (let n = 0; n < 10; n++) await write('x'.repeat(999))
-  await write('end\nnext\n')
-  t.strictSame(
-    lines.map((line) => line.length),
-    [1_000, 4],
-  )
+  await write(...Array<Buffer>(1_024).fill(Buffer.alloc(2 ** 20, 'x')), '\nnext\n')
+  t.strictSame(lines, [full + mark, 'next'])
+})
+
+t.test('keeps the partial lines of two streams separate', async (t) => {
+  const { lines, printed, write } = printedOf()
+  const stderr = new PassThrough()
+  printed.follow(stderr)
+  await write('out')
+  await once(stderr.end('error\n'), 'close')
+  await write('put\n')
+  t.strictSame(lines, ['error', 'output'])
+})
+
+t.test('forwards the last line of a destroyed stream', async (t) => {
+  const { lines, stream, write } = printedOf()
+  await write('last')
+  await once(stream.destroy(), 'close')
+  t.strictSame(lines, ['last'])
+})
+
+t.test('long lines have the same rate limit as short ones', async (t) => {
+  const { lines, write } = printedOf()
+  await write(`${full}y\n`.repeat(101))
+  t.equal(lines.filter((line) => line === full + mark).length, 100)
 })
 
 t.test('limits the lines a second', async (t) => {

@@ -17,8 +17,8 @@ interface Zoo {
   readonly printed: string[]
 }
 
-async function zoo(t: Test, worker: string, config: object = {}, variables: string[] = []): Promise<Zoo> {
-  const spec = await findApp(`zoo/${worker}`, folder)
+async function zoo(t: Test, worker: string, config: object = {}, variables: string[] = [], app = folder): Promise<Zoo> {
+  const spec = await findApp(`zoo/${worker}`, app)
   const states: Zoo['states'] = []
   const news: unknown[] = []
   const printed: string[] = []
@@ -274,6 +274,16 @@ t.test(
   },
 )
 
+t.test('forwards long lines from stdout and stderr, and searches only their start for errors', async (t) => {
+  const line = ' EADDRINUSE'.padStart(65_536, 'x')
+  const app = t.testdir({ 'logs.mjs': `console.log('${line}'); console.error('${line}'); setInterval(() => {}, 1e6)` })
+  const { runner, printed } = await zoo(t, 'logs', {}, [], app)
+  await runner.start()
+  await until(() => printed.length >= 2)
+  t.strictSame(printed, [line, line])
+  t.notOk(runner.isPlaceTaken)
+})
+
 long('limits the length of a line, and passes on a burst of news', async (t) => {
   const { runner, printed, news } = await zoo(t, 'odd')
   await runner.start()
@@ -285,7 +295,7 @@ long('limits the length of a line, and passes on a burst of news', async (t) => 
   await runner.stop()
   await until(() => printed.length > 0)
   t.equal(printed.length, 1)
-  t.equal(printed[0]?.length, 1_000)
+  t.equal(printed[0], `${'x'.repeat(65_536)}… [truncated at 64 KiB]`)
   t.equal(news.length, 300)
 })
 
