@@ -6,12 +6,12 @@ t.test('a promise is renewed only once it is settled', async (t) => {
   t.equal(first.renewed(), first)
   first.resolve(1)
   t.not(first.renewed(), first)
-  t.equal(await first.promise, 1)
+  t.equal(await first.request(), 1)
 })
 
 t.test('a rejection that was reported elsewhere causes no warning', async (t) => {
   const readiness = new Readiness<number>()
   readiness.rejectQuietly(new Error('seen'))
   await new Promise((resolve) => setImmediate(resolve))
-  await t.rejects(readiness.promise, { message: 'seen' })
+  await t.rejects(readiness.request(), { message: 'seen' })
 })
