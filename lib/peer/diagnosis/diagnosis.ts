@@ -49,7 +49,8 @@ export class Diagnosis {
   readonly #reported = new Map<string, readonly Problem[]>()
   #publishedRevision = 0
   #isAdvertised = false
-  #hasWarnedOfSeeds = false
+  /** The subjects of the seed warnings that were printed. */
+  readonly #warned = new Set<string>()
   /** Set while the peer runs. */
   #checks: Checks | undefined
   #cancel: (() => void) | undefined
@@ -185,10 +186,10 @@ export class Diagnosis {
 
   /** Without a logger, a wrong seed would be silent. Metrics and the dashboard have it as a problem already. */
   #warnOfSeeds(): void {
-    if (this.#hasWarnedOfSeeds || !this.#parts.isReal || this.#parts.problems.hasLogger) return
+    if (!this.#parts.isReal || this.#parts.problems.hasLogger) return
     const warning = this.#checks?.seeds.warning()
-    if (warning === undefined) return
-    this.#hasWarnedOfSeeds = true
+    if (warning === undefined || this.#warned.has(warning.subject)) return
+    this.#warned.add(warning.subject)
     printWarning(warning)
   }
 

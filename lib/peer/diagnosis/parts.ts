@@ -4,6 +4,7 @@ import type { Reporter } from '../../common/warnings.js'
 import type { GossipView } from '../../gossip/views.js'
 import type { Transport } from '../../net/transport.js'
 import type { Problems } from '../health/problems.js'
+import type { SeedRefusals } from '../health/seed-refusals.js'
 
 /** What the checks use of their peer. */
 export interface CheckParts {
@@ -12,6 +13,7 @@ export interface CheckParts {
   readonly transport: Transport
   readonly problems: Problems
   readonly reporter: Reporter
+  readonly refusals: Pick<SeedRefusals, 'obstacle'>
   /** The `SeedDiscovery` of the peer, which this folder cannot import. */
   readonly seeds: {
     readonly result: SeedResult | undefined

@@ -37,6 +37,11 @@ t.test('without a logger, a peer that meets no other warns once, with its seeds 
       await start([`:${port}`, foreign.name]),
       `127.0.0.1:${port} (not a peer), ${foreign.name} (of cluster "other", not "telepathine")`,
     )
+    const listed = await start([foreign.name])
+    listed.addPeer(listed.name)
+    expected.push(
+      `${listed.name} is not ready: the seed ${foreign.name} refuses this peer (of cluster "other", not "telepathine")`,
+    )
 
     // These stay quiet: a peer without seeds, one that is a seed, and one that has met another.
     await start(() => [])

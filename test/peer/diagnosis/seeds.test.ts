@@ -2,20 +2,25 @@ import t from 'tap'
 import type { CheckParts } from '../../../lib/peer/diagnosis/parts.js'
 import { SeedCheck } from '../../../lib/peer/diagnosis/seeds.js'
 
-/** The check of a peer whose seeds are all other addresses. */
-function checkOf(...addresses: string[]): SeedCheck {
+/** The check of the peer `self:1`. */
+function checkOf(addresses: string[], refusals: { obstacle?: string } = {}): SeedCheck {
   const seeds: CheckParts['seeds'] = {
     result: undefined,
     addresses: () => addresses,
     addressesOf: (seed) => [seed],
     includes: () => false,
-    isOwn: () => false,
+    isOwn: (address, name) => address === name,
   }
-  return new SeedCheck({ view: { name: 'self:1' }, problems: { counts: {} }, seeds } as CheckParts)
+  return new SeedCheck({
+    view: { name: 'self:1' },
+    problems: { counts: {}, inform() {}, report() {} },
+    refusals,
+    seeds,
+  } as CheckParts)
 }
 
 t.test('the warning is due after ten seconds, with the latest reason', async (t) => {
-  const check = checkOf('seed:1')
+  const check = checkOf(['seed:1'])
   check.failed('seed:1', 'refused')
   check.check(9_000)
   t.equal(check.warning(), undefined)
@@ -26,7 +31,7 @@ t.test('the warning is due after ten seconds, with the latest reason', async (t)
 })
 
 t.test('a peer that has met another gets no warning when that one fails', async (t) => {
-  const check = checkOf('seed:1')
+  const check = checkOf(['seed:1'])
   check.met('seed:1')
   check.lost('seed:1', 'failed')
   check.check(10_000)
@@ -34,7 +39,40 @@ t.test('a peer that has met another gets no warning when that one fails', async 
 })
 
 t.test('the warning names sixteen addresses, and counts the rest', async (t) => {
-  const check = checkOf(...Array.from({ length: 18 }, (_, i) => `seed:${i + 1}`))
+  const check = checkOf(Array.from({ length: 18 }, (_, i) => `seed:${i + 1}`))
   check.check(10_000)
   t.match(check.warning()?.detail, /, seed:16 \(no answer\) and 2 more$/)
+})
+
+const obstacle = 'the seed seed:1 refuses this peer (no network key in common)'
+
+t.test('a rejected peer warns even if it is one of its own seeds, or has met another rejected peer', async (t) => {
+  const [listed, paired] = [checkOf(['self:1', 'seed:1'], { obstacle }), checkOf(['seed:1'], { obstacle })]
+  paired.met('other:1')
+  for (const check of [listed, paired]) {
+    check.check(9_000)
+    t.equal(check.warning(), undefined)
+    check.check(1_000)
+    t.match(check.warning(), { cause: 'self:1 is not ready', detail: obstacle })
+  }
+})
+
+t.test('a peer that starts with a stale seed list warns again when the current seeds reject it', async (t) => {
+  const seeds = ['gone:1']
+  const refusals: { obstacle?: string } = {}
+  const check = checkOf(seeds, refusals)
+  check.founded(seeds)
+  check.check(10_000)
+  t.match(check.warning(), { subject: 'seeds' })
+  seeds.splice(0, 1, 'self:1', 'seed:1')
+  refusals.obstacle = obstacle
+  check.check(10_000)
+  t.match(check.warning(), { subject: 'rejected', detail: obstacle })
+})
+
+t.test('the first seed of a cluster does not warn about a peer that comes later', async (t) => {
+  const check = checkOf(['self:1', 'seed:1'], { obstacle })
+  check.founded(['seed:1'])
+  check.check(10_000)
+  t.equal(check.warning(), undefined)
 })
