@@ -4,6 +4,7 @@ import { printWarning } from '../../common/warnings.js'
 import type { Notice } from '../../gossip/effects.js'
 import type { LinkDown } from '../../net/transport.js'
 import type { Problem } from '../health/problems.js'
+import { checkDescriptors, shortageIn } from './descriptors.js'
 import { LagCheck } from './lag.js'
 import { LimitCheck } from './limits.js'
 import { MissedEventCheck } from './missed-events.js'
@@ -81,10 +82,11 @@ export class Diagnosis {
   started(): void {
     const parts = this.#parts
     parts.problems.isWatching = true
+    const lacksDescriptors = (peer: string): boolean => this.#lacksDescriptors(peer)
     this.#checks = {
       seeds: new SeedCheck(parts),
-      paths: new PathCheck(parts, () => this.#complainants()),
-      standstill: new StandstillCheck(parts),
+      paths: new PathCheck(parts, () => this.#complainants(), lacksDescriptors),
+      standstill: new StandstillCheck(parts, lacksDescriptors),
       lag: new LagCheck(parts),
       refusals: new RefusalCheck(parts),
       limits: new LimitCheck(parts),
@@ -118,6 +120,7 @@ export class Diagnosis {
 
   linkDown(peer: string, how: LinkDown): void {
     if (how === 'closed') return
+    if (how === 'unreachable') checkDescriptors(this.#parts)
     this.#checks?.seeds.failed(peer, how)
     this.#checks?.paths.doubt(peer)
   }
@@ -125,7 +128,13 @@ export class Diagnosis {
   /** A message or connection was refused, at either end. */
   rejected(address: string, reason: string, cause: RejectionCause): void {
     this.#checks?.seeds.rejected(address, reason)
+    if ((cause === 'blocked' || cause === 'security:closed') && this.#lacksDescriptors(address)) return
     this.#checks?.refusals.add(address, reason, cause)
+  }
+
+  /** Whether connections to a peer fail because either side has run out of file descriptors. */
+  #lacksDescriptors(peer: string): boolean {
+    return shortageIn([...this.#parts.problems.standing, ...this.of(peer)]) !== undefined
   }
 
   /** Publishes the problems of this peer if they have changed. */
@@ -172,6 +181,7 @@ export class Diagnosis {
       if (problems.counts.stall > 0) checks?.missed.check()
       this.#stalled(stillMs, now)
     } else {
+      checkDescriptors(this.#parts)
       checks?.seeds.check(checkMs)
       this.#warnOfSeeds()
       checks?.paths.check(checkMs)

@@ -32,6 +32,7 @@ interface Doubt {
 export class PathCheck {
   readonly #parts: CheckParts
   readonly #complainants: () => readonly string[]
+  readonly #lacksDescriptors: (peer: string) => boolean
   readonly #doubts = new Map<string, Doubt>()
   /** How long each observer has left datagrams unanswered; without UDP, how long it has been an observer. */
   #unprovenMs = new Map<string, number>()
@@ -39,9 +40,10 @@ export class PathCheck {
   #silentMs = 0
 
   /** @param complainants returns the peers that cannot reach this one */
-  constructor(parts: CheckParts, complainants: () => readonly string[]) {
+  constructor(parts: CheckParts, complainants: () => readonly string[], lacksDescriptors: (peer: string) => boolean) {
     this.#parts = parts
     this.#complainants = complainants
+    this.#lacksDescriptors = lacksDescriptors
   }
 
   /** Tests the address of a peer, if that peer is alive. */
@@ -67,6 +69,7 @@ export class PathCheck {
   #checkAddress(peer: string, doubt: Doubt): void {
     const { view, transport, clock, problems } = this.#parts
     if (!this.#isAlive(peer)) return void this.#doubts.delete(peer)
+    if (this.#lacksDescriptors(peer)) doubt.failures = 0
     if (doubt.failures >= failuresMin) {
       problems.report(
         {

@@ -1,6 +1,7 @@
 import type { RejectionCause } from '../../common/pure/rejection-cause.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import type { Finding, ProblemKind } from '../health/problems.js'
+import { blockedRemedy } from '../health/seed-refusals.js'
 import type { CheckParts } from './parts.js'
 
 /** A refusal counts once it has recurred for this long. A peer that is killed can break off a handshake or two. */
@@ -57,7 +58,7 @@ export class RefusalCheck {
           'give all peers the same option cluster, or correct the seeds',
         )
       case 'blocked':
-        return found('tcp', 'cannot be reached by TCP', 'open its port for TCP and UDP, both ways')
+        return found('tcp', 'cannot be reached by TCP', blockedRemedy)
       case 'size:entries':
         return limit('give all peers the same limits')
       case 'limit:peers':
@@ -68,6 +69,8 @@ export class RefusalCheck {
         return found('clock', 'has another time', 'synchronize the clocks, as by NTP')
       case 'security:name':
         return found('address', 'uses the same address as this peer', 'give each peer its own option address or port')
+      case 'security:closed':
+        return found('key', 'rejects connections', 'check its log, and that the options network, tls and cluster match')
       case 'security':
         return this.#parts.view.config.identified
           ? found('key', 'fails the check of certificates', 'give all peers valid certificates of one authority in tls')

@@ -22,10 +22,12 @@ interface Wait {
  */
 export class StandstillCheck {
   readonly #parts: CheckParts
+  readonly #lacksDescriptors: (peer: string) => boolean
   readonly #waits = new Map<string, Wait>()
 
-  constructor(parts: CheckParts) {
+  constructor(parts: CheckParts, lacksDescriptors: (peer: string) => boolean) {
     this.#parts = parts
+    this.#lacksDescriptors = lacksDescriptors
   }
 
   check(passedMs: number): void {
@@ -78,7 +80,9 @@ export class StandstillCheck {
         kind: 'tcp',
         subject: '',
         cause: `heartbeats of ${firstFew(peers)} arrive, but state and other large messages do not get through`,
-        remedy: 'check that firewalls pass TCP in both directions, and that the MTU fits the path, as in a tunnel',
+        remedy: peers.every(this.#lacksDescriptors)
+          ? 'raise the file descriptor limit of the peer that reports EMFILE'
+          : 'check that firewalls pass TCP in both directions, and that the MTU fits the path, as in a tunnel',
       },
       conditionLastsMs,
     )

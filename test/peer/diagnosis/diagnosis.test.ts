@@ -1,7 +1,7 @@
 import t from 'tap'
 import { Queue } from '../../../lib/queue/queue.js'
 import type { SeedFunction, TelepathineOptions } from '../../../lib/index.js'
-import type { LinkProgress, OpenOptions, TransportHandlers } from '../../../lib/net/transport.js'
+import type { DescriptorShortage, LinkProgress, OpenOptions, TransportHandlers } from '../../../lib/net/transport.js'
 import { Diagnosis } from '../../../lib/peer/diagnosis/diagnosis.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
@@ -35,6 +35,11 @@ class FaultyTransport extends MemoryTransport {
   /** Larger frames are lost. */
   frameBytesMax = Infinity
   progress: LinkProgress = 'none'
+  shortage: DescriptorShortage | undefined
+
+  descriptorShortage(): DescriptorShortage | undefined {
+    return this.shortage
+  }
 
   progressOf(): LinkProgress {
     return this.progress
@@ -300,6 +305,36 @@ t.test('both sides report an address that cannot be reached, and neither blames 
   t.match(a.log.warnings, [/the peer 127.0.0.1:9001 is alive, but this peer cannot connect to that address; correct/])
   t.match(b.log.warnings, [/127.0.0.1:9000 cannot reach this peer at its address 127.0.0.1:9001; set the option addr/])
   t.equal(a.log.warnings.length + b.log.warnings.length, 2)
+  await world.stop()
+})
+
+t.test('when a peer runs out of file descriptors, neither side blames a key or an address', async (t) => {
+  const world = new World()
+  const [a, b] = [member(world, 9_000), member(world, 9_001, [':9000'])]
+  await world.run(2_000)
+  a.transport.shortage = 'EMFILE'
+  a.transport.reaches = async () => false
+  for (let i = 0; i < 30; i++) {
+    a.transport.handlers?.linkDown(b.peer.name, 'unreachable')
+    b.transport.handlers?.rejected(a.peer.name, 'closes the connection', 'security:closed')
+    await world.run(1_000)
+  }
+  t.match([a.log.warnings.length, a.log.warnings], [1, [/run out of file descriptors \(EMFILE\).*ulimit -n/]])
+  t.strictSame(b.log.warnings, [])
+
+  a.transport.shortage = undefined
+  await world.run(30_000)
+  t.match(a.log.infos.at(-1), /over, .*EMFILE/)
+  t.match(a.log.warnings[1], /cannot connect to that address/, 'an address that still fails is then reported')
+  await world.stop()
+})
+
+t.test('a lone peer without file descriptors does not blame its seeds', async (t) => {
+  const world = new World()
+  const { log, transport } = member(world, 9_000, [':9001'])
+  transport.shortage = 'ENFILE'
+  await world.run(30_000)
+  t.match([log.warnings.length, log.warnings], [1, [/this machine has run out of file descriptors \(ENFILE\)/]])
   await world.stop()
 })
 

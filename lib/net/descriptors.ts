@@ -1,0 +1,18 @@
+import { closeSync, openSync } from 'node:fs'
+import { devNull } from 'node:os'
+import { codeOf } from '../common/thrown.js'
+import type { DescriptorShortage } from './transport.js'
+
+/**
+ * Checks whether a file descriptor is available by opening one. Socket errors aren't enough, because libuv silently
+ * closes incoming connections when it has run out.
+ */
+export function descriptorShortage(): DescriptorShortage | undefined {
+  try {
+    closeSync(openSync(devNull, 'r'))
+    return undefined
+  } catch (error) {
+    const code = codeOf(error)
+    return code === 'EMFILE' || code === 'ENFILE' ? code : undefined
+  }
+}

@@ -1,0 +1,28 @@
+import type { Finding, Problem } from '../health/problems.js'
+import type { CheckParts } from './parts.js'
+
+const subject = 'file descriptors'
+/** A busy server frees a descriptor now and then, so the problem outlasts a few successful checks. */
+const lastsMs = 15_000
+
+const explanations = {
+  EMFILE: {
+    cause: 'this process has run out of file descriptors (EMFILE), so it cannot open or accept connections',
+    remedy: 'raise its limit (ulimit -n, LimitNOFILE), or look for leaked sockets and files',
+  },
+  ENFILE: {
+    cause: 'this machine has run out of file descriptors (ENFILE), so it cannot open or accept connections',
+    remedy: 'raise the system limit (fs.file-max), or look for leaked sockets and files',
+  },
+} satisfies Record<string, Pick<Finding, 'cause' | 'remedy'>>
+
+/** Reports a lack of file descriptors, which the other checks would mistake for a wrong key, address or firewall. */
+export function checkDescriptors({ transport, problems }: CheckParts): void {
+  const code = transport.descriptorShortage?.()
+  if (code !== undefined) problems.report({ kind: 'limit', subject, ...explanations[code] }, lastsMs)
+}
+
+/** Finds the report of {@link checkDescriptors} among a peer's problems. */
+export function shortageIn(problems: readonly Problem[]): Problem | undefined {
+  return problems.find((problem) => problem.kind === 'limit' && problem.subject === subject)
+}

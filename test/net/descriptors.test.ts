@@ -1,0 +1,22 @@
+import t from 'tap'
+import { descriptorShortage } from '../../lib/net/descriptors.js'
+import { isWindows } from '../fixtures/platform.js'
+import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
+
+t.test('a process with free descriptors has no shortage', async (t) => {
+  t.equal(descriptorShortage(), undefined)
+})
+
+t.test('a peer that only listens logs EMFILE when it runs out', { skip: isWindows && 'needs ulimit' }, async (t) => {
+  const code = `
+    import { openSync } from 'node:fs'
+    import { Telepathine } from '${sourceOf('telepathine')}'
+    await new Telepathine(0, [], { logger: { warn: console.log, info: console.log } }).start().joined()
+    setInterval(() => {
+      try {
+        for (;;) openSync('/dev/null')
+      } catch {}
+    }, 10)`
+  const script = new Script(t, await scriptFile(t, code), [], {}, ['sh', '-c', 'ulimit -n 1024 && exec "$@"', 'sh'])
+  t.ok(await script.prints((lines) => lines.some((line) => line.includes('run out of file descriptors (EMFILE)'))))
+})
