@@ -98,7 +98,7 @@ for (const options of [{}, { network: 'a key that only this test uses, 5f3a9c' }
 for (const engine of ['memory', 'file']) {
   t.test(`jobs, schedules, leaders and aborts run outside requests, and a lock in its own: ${engine}`, async (t) => {
     const seen = new Sightings()
-    const url = engine === 'file' ? `file://${await folder(t)}` : 'memory:'
+    const url = engine === 'file' ? `file:${await folder(t)}` : 'memory:'
     const queue = await tenant.run('opener', () => openQueue(url))
     const work = new Dispatcher(await started(t), { queue })
     let waiting = 0

@@ -5,14 +5,13 @@ import { FileInput, FileOutput, FileSync } from '../../lib/files/index.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf } from './fixtures/disk.js'
 import { Peers } from './fixtures/peers.js'
-
-const skip = process.platform === 'win32'
+import { isWindows } from '../fixtures/platform.js'
 
 for (const [From, To] of [
   [FileInput, FileOutput],
   [FileSync, FileSync],
 ] as const) {
-  t.test(`the folders of a ${To.name} follow the modes of their originals`, { skip }, async (t) => {
+  t.test(`the folders of a ${To.name} follow the modes of their originals`, { skip: isWindows }, async (t) => {
     const [from, to] = [await emptyFolder(t), join(await emptyFolder(t), 'copy')]
     const modeOf = (name: string) => statSync(join(to, name)).mode & 0o777
     mkdirSync(join(from, 'keys/old'), { recursive: true })

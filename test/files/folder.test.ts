@@ -3,12 +3,13 @@ import { execFileSync } from 'node:child_process'
 import fs, { writeFileSync } from 'node:fs'
 import { mkdir, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { syncBuiltinESMExports } from 'node:module'
-import { join } from 'node:path'
+import { join, normalize } from 'node:path'
 import { stub, useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { Folder } from '../../lib/files/folder.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf, swap } from './fixtures/disk.js'
+import { isWindows } from '../fixtures/platform.js'
 
 const limits = { maxFileSize: 1_000, maxTotalSize: 10_000 }
 const bytes = (text: string): Buffer => Buffer.from(text, 'latin1')
@@ -31,7 +32,11 @@ t.test('writes and reads files with their times', async (t) => {
   t.strictSame(await folder.read('deep/down/ü 日本 😀.bin'), { data: all, time })
   t.strictSame(await folder.read('empty'), { data: Buffer.alloc(0), time })
   const left = await readdir(root, { recursive: true })
-  t.strictSame(left.sort(), ['deep', 'deep/down', 'deep/down/ü 日本 😀.bin', 'empty'], 'and leaves no partial file')
+  t.strictSame(
+    left.sort(),
+    ['deep', 'deep/down', 'deep/down/ü 日本 😀.bin', 'empty'].map(normalize),
+    'and leaves no partial file',
+  )
 })
 
 t.test('keeps every millisecond of a time', async (t) => {
@@ -144,7 +149,7 @@ t.test('removes folders that become empty, and no others', async (t) => {
   await folder.write('a/b/c', bytes('c'), 1)
   await folder.write('a/d', bytes('d'), 1)
   await folder.remove('a/b/c')
-  t.strictSame(await readdir(root, { recursive: true }), ['a', 'a/d'])
+  t.strictSame(await readdir(root, { recursive: true }), ['a', join('a', 'd')])
   await folder.remove('a/d')
   t.strictSame(await readdir(root), [])
   t.equal(await folder.remove('a/d'), false)
@@ -165,7 +170,7 @@ t.test('refuses a file above its limit or above the limit of the sum', async (t)
   await t.rejects(folder.read('huge'), { code: 'ERR_TOO_LARGE' })
 })
 
-t.test('ignores a pipe without blocking on it', { skip: process.platform === 'win32' }, async (t) => {
+t.test('ignores a pipe without blocking on it', { skip: isWindows }, async (t) => {
   const { folder, root } = await fixture(t)
   execFileSync('mkfifo', [join(root, 'pipe')])
   await mkdir(join(root, 'dir'))
@@ -229,7 +234,7 @@ t.test('folders of the user stay after a removal, and give way to a file if they
   await writeFile(join(other, 'x'), 'x')
   swap(join(root, 'swapped'), other)
   for (const name of ['user/inner/made/x', 'swapped/x']) await folder.remove(name)
-  t.strictSame((await readdir(root, { recursive: true })).sort(), ['swapped', 'user', 'user/inner'])
+  t.strictSame((await readdir(root, { recursive: true })).sort(), ['swapped', 'user', join('user', 'inner')])
   await folder.write('user', bytes('file'), 1)
   t.strictSame(await filesOf(root), { user: 'file' })
 })

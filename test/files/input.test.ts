@@ -8,6 +8,7 @@ import { publicTmpdir } from '../fixtures/temporary.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf, swap } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
+import { isWindows } from '../fixtures/platform.js'
 
 async function sharing(t: Test, path: string, options: FileInputOptions = {}) {
   const peer = new Peers().add('a')
@@ -48,7 +49,7 @@ t.test('shares the files of a folder byte for byte', async (t) => {
   const { peer } = await sharing(t, folder)
   t.strictSame(peer.keys().sort(), ['file:empty', 'file:sub/ü/all.bin'])
   const { origin, ...record } = peer.get('file:sub/ü/all.bin') as SharedFile
-  t.strictSame(record, { data: all, time: 1_700_000_000_250, folders: [0o700, 0o755, 0o755] })
+  t.strictSame(record, { data: all, time: 1_700_000_000_250, ...(!isWindows && { folders: [0o700, 0o755, 0o755] }) })
   t.type(origin, 'string')
   t.match(peer.get('file:empty'), { data: { length: 0 } })
 })
@@ -138,7 +139,7 @@ t.test('reports unreadable files and folders', { skip: process.getuid?.() !== 0 
   t.strictSame(peer.keys(), [])
 })
 
-t.test('publishes changes of the execute permission', { skip: process.platform === 'win32' }, async (t) => {
+t.test('publishes changes of the execute permission', { skip: isWindows }, async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'run'), 'x', { mode: 0o755 })
   await writeFile(join(folder, 'text'), 'x')
@@ -151,7 +152,7 @@ t.test('publishes changes of the execute permission', { skip: process.platform =
   await until(() => markOf('text') === true && markOf('run') === false)
 })
 
-t.test('leaves out names that some systems do not allow', { skip: process.platform === 'win32' }, async (t) => {
+t.test('leaves out names that some systems do not allow', { skip: isWindows }, async (t) => {
   const folder = await emptyFolder(t)
   for (const name of ['a:b', 'nul.txt', 'back\\slash', 'fine']) await writeFile(join(folder, name), 'x')
   const { peer, errors } = await sharing(t, folder)
@@ -221,6 +222,8 @@ t.test('follows a folder that is removed and made again, or renamed into place',
   await shares(peer, { 'sub/x': '2' })
   writeFileSync(join(folder, 'new'), '3')
   await shares(peer, { 'sub/x': '2', new: '3' })
+  // Windows can't rename a directory while a subdirectory is watched.
+  if (isWindows) return
   renameSync(folder, join(home, 'old'))
   await until(() => errors.includes('ENOENT'))
   build(join(home, 'next'), '4')
@@ -236,6 +239,8 @@ t.test('follows the links of a Kubernetes volume, for a file and for the folder'
   const [one, all] = await Promise.all([sharing(t, join(folder, 'cert.pem')), sharing(t, folder)])
   await shares(one.peer, { 'cert.pem': 'old' })
   await shares(all.peer, { 'cert.pem': 'old', 'sub/key': 'old' })
+  // Windows can't replace a directory link by renaming another over it.
+  if (isWindows) return
   let withdrawn = 0
   for (const { input } of [one, all]) input.on('withdrawn', () => withdrawn++)
   mount(folder, 1, 'new')
@@ -317,13 +322,15 @@ t.test('a folder that vanishes as a whole deletes nothing until it shows a file'
 
 t.test('a subfolder that becomes a link deletes nothing, and is reported', async (t) => {
   const [folder, elsewhere] = [await emptyFolder(t), await emptyFolder(t)]
-  mkdirSync(join(folder, 'sub/deep'), { recursive: true })
-  writeFileSync(join(folder, 'sub/deep/x'), 'x')
+  // Windows can't rename a directory while a subdirectory is watched.
+  const inner = isWindows ? 'sub' : 'sub/deep'
+  mkdirSync(join(folder, inner), { recursive: true })
+  writeFileSync(join(folder, inner, 'x'), 'x')
   const { peer, errors } = await sharing(t, folder)
   renameSync(join(folder, 'sub'), join(elsewhere, 'sub'))
   symlinkSync(join(elsewhere, 'sub'), join(folder, 'sub'))
   await until(() => errors.includes('ERR_DENIED'))
-  t.strictSame(peer.keys(), ['file:sub/deep/x'])
+  t.strictSame(peer.keys(), [`file:${inner}/x`])
   rmSync(join(folder, 'sub'))
   await t.resolves(shares(peer, {}), 'until the link is deleted')
 })

@@ -6,6 +6,7 @@ import { FileOutput, type FileOutputOptions } from '../../lib/files/index.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
+import { isWindows } from '../fixtures/platform.js'
 
 async function writing(t: Test, options: FileOutputOptions = {}, before?: (a: LocalPeer, folder: string) => unknown) {
   const peers = new Peers()
@@ -107,7 +108,7 @@ t.test('the later of two files with one name stays until it is deleted', async (
   await until(async () => !('x' in (await filesOf(folder))))
 })
 
-t.test('sets and removes the execute permission', { skip: process.platform === 'win32' }, async (t) => {
+t.test('sets and removes the execute permission', { skip: isWindows }, async (t) => {
   const { a, folder } = await writing(t)
   const isProgram = async (): Promise<boolean> => ((await stat(join(folder, 'x'))).mode & 0o111) !== 0
   a.set('file:x', { ...file('x'), executable: true })
@@ -182,7 +183,7 @@ t.test('close writes the files that have arrived', async (t) => {
   t.strictSame(await filesOf(folder), { x: 'x', y: 'y', z: 'z' })
 })
 
-t.test('writes a mode, and keeps that of a replaced file', { skip: process.platform === 'win32' }, async (t) => {
+t.test('writes a mode, and keeps that of a replaced file', { skip: isWindows }, async (t) => {
   const { a, folder } = await writing(t)
   const modeOf = async (name: string, text: string): Promise<number> => {
     await until(async () => (await filesOf(folder))[name] === text)

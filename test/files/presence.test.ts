@@ -5,8 +5,7 @@ import { Presence } from '../../lib/files/presence.js'
 import { Tree } from '../../lib/files/tree.js'
 import { publicTmpdir } from '../fixtures/temporary.js'
 import { emptyFolder } from './fixtures/disk.js'
-
-const skip = process.platform === 'win32'
+import { isWindows } from '../fixtures/platform.js'
 
 async function scene(t: Test) {
   const home = await emptyFolder(t, publicTmpdir())
@@ -30,22 +29,26 @@ for (const [change, running, restarted] of [
   ['mv in away', 'unknown', 'unknown'],
   ['mv in away && mkdir in', 'unknown', 'unknown'],
 ] as const) {
-  t.test(`after "${change}" a file is ${running}, and ${restarted} for a new process`, { skip }, async (t) => {
-    const { run, start } = await scene(t)
-    const presence = start()
-    presence.observe('sub/x')
-    run(change)
-    t.strictSame([presence.observe('sub/x').kind, start().observe('sub/x').kind], [running, restarted])
-    const isListed = (await start().survey('')).some((name) => ['/', 'sub/', 'sub/x'].includes(name))
-    t.equal(isListed, restarted !== 'absent')
-  })
+  t.test(
+    `after "${change}" a file is ${running}, and ${restarted} for a new process`,
+    { skip: isWindows },
+    async (t) => {
+      const { run, start } = await scene(t)
+      const presence = start()
+      presence.observe('sub/x')
+      run(change)
+      t.strictSame([presence.observe('sub/x').kind, start().observe('sub/x').kind], [running, restarted])
+      const isListed = (await start().survey('')).some((name) => ['/', 'sub/', 'sub/x'].includes(name))
+      t.equal(isListed, restarted !== 'absent')
+    },
+  )
 }
 
 for (const [mode, listed] of [
   ['000', 'sub/'],
   ['444', 'sub/x'],
 ] as const) {
-  t.test(`the files of a folder with mode ${mode} are not absent`, { skip }, async (t) => {
+  t.test(`the files of a folder with mode ${mode} are not absent`, { skip: isWindows }, async (t) => {
     const { run, start } = await scene(t)
     run(`chmod ${mode} in/sub`)
     const isRoot = process.getuid?.() === 0

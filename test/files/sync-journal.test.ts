@@ -5,6 +5,7 @@ import { SyncJournal } from '../../lib/files/sync-journal.js'
 import { journalPrefix } from '../../lib/files/name.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { emptyFolder } from './fixtures/disk.js'
+import { isWindows } from '../fixtures/platform.js'
 
 const open = (state: string) =>
   SyncJournal.open<{ n: number }>('/some/folder', 'test', state, ({ n }) => n !== undefined)
@@ -79,7 +80,7 @@ t.test('stores overlapping changes, and all entries again after its file was rem
   t.strictSame([...(await open(state)).entries.keys()], ['b', 'c', 'd'])
 })
 
-t.test('stays out of the working directory if HOME is empty', { skip: process.platform === 'win32' }, async (t) => {
+t.test('stays out of the working directory if HOME is empty', { skip: isWindows }, async (t) => {
   const { HOME = '', XDG_STATE_HOME } = process.env
   t.teardown(() => void Object.assign(process.env, { HOME, XDG_STATE_HOME }))
   Object.assign(process.env, { HOME: '', XDG_STATE_HOME: '' })

@@ -23,6 +23,7 @@ import { until } from '../fixtures/until.js'
 import { stoppableTime } from '../fixtures/virtual-time.js'
 import { emptyFolder, filesOf, swap, trashed } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
+import { isWindows } from '../fixtures/platform.js'
 
 interface Side {
   name: string
@@ -250,7 +251,7 @@ t.test('a truncated file with its old time does not count as complete', async (t
   t.match(await filesOf(b.folder), { x: 'whole again' })
 })
 
-t.test('syncs the execute permission on its own', { skip: process.platform === 'win32' }, async (t) => {
+t.test('syncs the execute permission on its own', { skip: isWindows }, async (t) => {
   const peers = new Peers()
   const sides = [await side(t, peers, 'a'), await side(t, peers, 'b'), await side(t, peers, 'c')] as const
   const [a, b, c] = sides
@@ -399,7 +400,7 @@ t.test('the first peer by name gets the files that it lacks', async (t) => {
   await allHave([await side(t, peers, 'a')], { x: 'x' })
 })
 
-t.test('syncs a restricted mode and its changes', { skip: process.platform === 'win32' }, async (t) => {
+t.test('syncs a restricted mode and its changes', { skip: isWindows }, async (t) => {
   const peers = new Peers()
   const sides = [await side(t, peers, 'a'), await side(t, peers, 'b')] as const
   const [a, b] = sides
@@ -630,7 +631,7 @@ for (const [when, first] of [
   ['unheard', 'chmod'],
   ['unheard', 'edit'],
 ]) {
-  t.test(`a restriction and an edit both spread, with the ${first} made ${when}`, async (t) => {
+  t.test(`a restriction and an edit both spread, with the ${first} made ${when}`, { skip: isWindows }, async (t) => {
     const peers = new Peers()
     const a = await side(t, peers, 'a', (folder) => {
       mkdirSync(join(folder, 'sub'))
@@ -671,7 +672,9 @@ for (const [when, first] of [
 
 for (const at of ['', 'sub']) {
   for (const isLive of [false, true]) {
-    t.test(`a volume that returns at "/${at}" ${isLive ? 'in a run' : 'between runs'} reverts nothing`, async (t) => {
+    const title = `a volume that returns at "/${at}" ${isLive ? 'in a run' : 'between runs'} reverts nothing`
+    // Windows can't rename a directory while anything in it is open or watched.
+    t.test(title, { skip: isWindows && isLive }, async (t) => {
       const [peers, hidden] = [new Peers(), await emptyFolder(t)]
       const b = await side(t, peers, 'b', (folder) => {
         mkdirSync(join(folder, 'sub'))

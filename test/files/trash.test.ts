@@ -10,6 +10,7 @@ import { Trash, type TrashOwner } from '../../lib/files/trash.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { emptyFolder, filesOf, trashed } from './fixtures/disk.js'
 import { Peers } from './fixtures/peers.js'
+import { isWindows } from '../fixtures/platform.js'
 
 async function fixture(t: Test, blocks = 1_000) {
   const [root, state, warnings] = [await emptyFolder(t), await emptyFolder(t), [] as string[]]
@@ -35,7 +36,7 @@ t.test('keeps each replaced or removed version in a private folder, unless the c
   await write('sub/x', '1', '1', '', '3')
   await folder.remove('sub/x')
   t.strictSame(await trashed(state), ['sub/x=1', 'sub/x=', 'sub/x=3'])
-  t.equal(statSync(top()).mode & 0o777, 0o700)
+  if (!isWindows) t.equal(statSync(top()).mode & 0o777, 0o700)
 })
 
 t.test('a copy is whole, and does not change with a hard link of its file', async (t) => {

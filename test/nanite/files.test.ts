@@ -7,6 +7,7 @@ import { Telepathine } from '../../lib/index.js'
 import { Agent, type FileReader } from '../../lib/nanite/index.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { until } from '../fixtures/until.js'
+import { isWindows } from '../fixtures/platform.js'
 
 async function folder(t: Test): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'telepathine-nanite-'))
@@ -186,7 +187,7 @@ t.test('a file that is sent right after the start reaches the subscribers', asyn
   t.strictSame((await new Agent(peer).broadcast_file(join(from, 'small'))).delivered, [receiver])
 })
 
-t.test('the copy of a private file is private', { skip: process.platform === 'win32' }, async (t) => {
+t.test('the copy of a private file is private', { skip: isWindows }, async (t) => {
   const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
   const [from, to] = [await folder(t), await folder(t)]
   await writeFile(join(from, 'key'), 'secret', { mode: 0o600 })

@@ -6,6 +6,7 @@ import { listenAt, SocketFolder } from '../../lib/netcluster/folder.js'
 import { long } from '../fixtures/long.js'
 import { Script } from '../fixtures/script.js'
 import { socketFolder } from './fixtures/channels.js'
+import { isWindows } from '../fixtures/platform.js'
 
 function server(t: Test): Server {
   const made = createServer()
@@ -13,14 +14,14 @@ function server(t: Test): Server {
   return made
 }
 
-t.test('the folder is created for this user alone', async (t) => {
+t.test('the folder is created for this user alone', { skip: isWindows }, async (t) => {
   const path = join(await socketFolder(t), 'a', 'b')
   await new SocketFolder(path).exclusively(async () => undefined)
   t.equal((await stat(path)).mode & 0o777, 0o700)
   t.strictSame(await readdir(path), [], 'the lock is removed')
 })
 
-t.test('a folder that others can write to is refused', async (t) => {
+t.test('a folder that others can write to is refused', { skip: isWindows }, async (t) => {
   const path = await socketFolder(t)
   await chmod(path, 0o777)
   await t.rejects(
@@ -56,7 +57,7 @@ t.test('a default folder of another user is refused', { skip: process.getuid?.()
   await t.rejects(new SocketFolder(undefined).verify(), { code: 'ERR_DENIED', message: /must be a folder/ })
 })
 
-t.test('only one process at a time opens sockets', async (t) => {
+t.test('only one process at a time opens sockets', { skip: isWindows }, async (t) => {
   const path = await socketFolder(t)
   let inside = 0
   await Promise.all(
@@ -70,7 +71,7 @@ t.test('only one process at a time opens sockets', async (t) => {
   )
 })
 
-t.test('the lock of a dead process is removed', async (t) => {
+t.test('the lock of a dead process is removed', { skip: isWindows }, async (t) => {
   const path = await socketFolder(t)
   await mkdir(join(path, '.opening'))
   const longAgo = Date.now() / 1_000 - 60
@@ -79,7 +80,7 @@ t.test('the lock of a dead process is removed', async (t) => {
   t.strictSame(await readdir(path), [])
 })
 
-t.test('a socket is accessible to this user alone, regardless of the umask', async (t) => {
+t.test('a socket is accessible to this user alone, regardless of the umask', { skip: isWindows }, async (t) => {
   const path = join(await socketFolder(t), 'A.sock')
   const before = process.umask(0)
   t.teardown(() => process.umask(before))
@@ -102,7 +103,7 @@ long('a socket in use is kept, that of a killed process is replaced', async (t) 
   await listenAt(server(t), path)
 })
 
-t.test('a file that is no socket is not removed', async (t) => {
+t.test('a file that is no socket is not removed', { skip: isWindows }, async (t) => {
   const path = join(await socketFolder(t), 'A.sock')
   await writeFile(path, 'precious')
   await t.rejects(listenAt(server(t), path), { code: 'ERR_DENIED', message: /A\.sock must be a socket/ })

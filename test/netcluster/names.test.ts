@@ -2,10 +2,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import { channelNameFault, defaultSocketDir, isText, socketPath } from '../../lib/netcluster/names.js'
+import { isWindows } from '../fixtures/platform.js'
 
-const posix = process.platform === 'win32' ? 'named pipes here' : false
-
-t.test('the default folder needs no privileges', { skip: posix }, async (t) => {
+t.test('the default folder needs no privileges', { skip: isWindows }, async (t) => {
   const before = process.env['XDG_RUNTIME_DIR']
   t.teardown(() => {
     if (before === undefined) delete process.env['XDG_RUNTIME_DIR']
@@ -17,7 +16,7 @@ t.test('the default folder needs no privileges', { skip: posix }, async (t) => {
   t.equal(defaultSocketDir(), join(tmpdir(), `netcluster-${process.getuid?.()}`))
 })
 
-t.test('the socket of any channel name is inside the folder', { skip: posix }, async (t) => {
+t.test('the socket of any channel name is inside the folder', { skip: isWindows }, async (t) => {
   t.equal(socketPath('/d', 'A'), '/d/A.sock')
   const names = ['..', '.', '../x', 'a/b', 'a b', 'A%2FB', '\0', '*', '.hidden', 'ü', '%', '__proto__']
   const paths = names.map((name) => socketPath('/d', name))
@@ -25,7 +24,7 @@ t.test('the socket of any channel name is inside the folder', { skip: posix }, a
   t.equal(new Set(paths).size, names.length, 'a path of its own for each')
 })
 
-t.test('a path too long for a socket is refused', { skip: posix }, async (t) => {
+t.test('a path too long for a socket is refused', { skip: isWindows }, async (t) => {
   const long = `/${'x'.repeat(100)}`
   t.throws(() => socketPath(long, 'A'), { code: 'ERR_OPTION', message: /at most 103 bytes; .* got 108/ })
 })

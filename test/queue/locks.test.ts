@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { pathToFileURL } from 'node:url'
 import t from 'tap'
 import type { LockRequest } from '../../lib/queue/engine.js'
 import { Queue } from '../../lib/queue/queue.js'
@@ -11,14 +12,14 @@ import { ManualEngine } from './fixtures/manual.js'
 import { memoryQueue } from './fixtures/memory.js'
 
 t.test('locks in a folder', async (t) => {
-  const url = `file://${await folder(t)}`
+  const url = pathToFileURL(await folder(t)).href
   await lockContract(t, () => openQueue(url))
 })
 
 t.test('locks in memory', (t) => lockContract(t, memoryQueue().open))
 
 t.test('invalid names, functions and options are refused', async (t) => {
-  const queue = await openQueue(`file://${await folder(t)}`)
+  const queue = await openQueue(`file:${await folder(t)}`)
   t.teardown(() => queue.close())
   const act = (): boolean => t.fail('called')
   for (const name of ['', 'x'.repeat(201), 7 as never]) {

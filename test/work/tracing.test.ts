@@ -17,6 +17,7 @@ import { traceBytesMax } from '../../lib/work/wire/call-message.js'
 import { decodeTrace, encodeTrace, stateBytesMax } from '../../lib/work/tracing.js'
 import { Cluster, counter } from '../entities/fixtures/cluster.js'
 import { Crew } from './fixtures/crew.js'
+import { folder } from './fixtures/queued.js'
 
 const traceparent = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01'
 
@@ -372,7 +373,7 @@ t.test('without OpenTelemetry a call has no span and sends no trace context', as
 })
 
 t.test('a job carries its trace context through the queue, and each attempt has a span', async (t) => {
-  const queue = await openQueue(`file://${t.testdir()}`)
+  const queue = await openQueue(`file:${await folder(t)}`)
   const peer = await new Telepathine(0).start().ready()
   const work = new Dispatcher(peer, { queue })
   t.teardown(async () => {

@@ -13,6 +13,7 @@ import { deployApp } from '../../../lib/apps/rollout/deploy.js'
 import { long } from '../../fixtures/long.js'
 import { besideReleases, releasedModule } from '../../fixtures/release.js'
 import { tempFolder } from '../fixtures/archive.js'
+import { isWindows } from '../../fixtures/platform.js'
 
 async function write(folder: string, files: Readonly<Record<string, string | Buffer>>): Promise<void> {
   for (const [path, text] of Object.entries(files)) {
@@ -53,7 +54,7 @@ t.test('packs an app with its packages and without secrets', async (t) => {
   t.equal(await read('node_modules/dep/index.js'), 'dep')
   t.equal(await read('node_modules/@a/b/x.js'), 'b')
   t.equal(await read('.hidden'), 'kept')
-  t.equal((await stat(join(to, 'run.sh'))).mode & 0o100, 0o100)
+  if (!isWindows) t.equal((await stat(join(to, 'run.sh'))).mode & 0o100, 0o100)
   await packed[Symbol.asyncDispose]()
   t.notOk(existsSync(packed.archive))
 })
@@ -220,6 +221,8 @@ t.test('an error names the file that cannot be packed', async (t) => {
   const broken = await tempFolder(t)
   await symlink('nothing', join(broken, 'gone'))
   await t.rejects(packApp(broken), { code: 'ERR_VALUE', message: /^gone is a broken link/ })
+  // Windows doesn't allow the remaining names.
+  if (isWindows) return
   const odd = await tempFolder(t)
   await write(odd, { [`${'x'.repeat(99)}\n`]: '' })
   await t.rejects(packApp(odd), { code: 'ERR_VALUE', message: /^x+\n has a line break and 100 bytes or more: it/ })

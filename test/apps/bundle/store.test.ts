@@ -19,7 +19,7 @@ async function storeIn(folder: string, runs: (sha256: string) => boolean = () =>
 }
 
 async function unfinishedIn(folder: string): Promise<string[]> {
-  return (await readdir(folder, { recursive: true })).filter((path) => /^hosts\/.+\//.test(path))
+  return (await readdir(folder, { recursive: true })).filter((path) => /^hosts[/\\].+[/\\]/.test(path))
 }
 
 const app = (t: Test, version: number, text = `// ${version}`) =>

@@ -5,6 +5,7 @@ import { gzipSync } from 'node:zlib'
 import t from 'tap'
 import { unpack } from '../../../lib/apps/bundle/unpack.js'
 import { archiveOf, type Entry, tarOf } from '../fixtures/archive.js'
+import { isWindows } from '../../fixtures/platform.js'
 
 const good: Entry = { path: 'counter.js', body: 'process.on("message", () => {})' }
 
@@ -18,7 +19,7 @@ t.test('unpacks files and folders unchanged', async (t) => {
   const { archive, manifest, to } = await archiveOf(t, tarOf(entries), 3)
   await unpack(archive, to, manifest)
   t.equal(await readFile(join(to, 'counter.js'), 'utf8'), good.body)
-  t.equal((await stat(join(to, 'lib/run.sh'))).mode & 0o7777, 0o755 & ~process.umask(), 'no setuid')
+  if (!isWindows) t.equal((await stat(join(to, 'lib/run.sh'))).mode & 0o7777, 0o755 & ~process.umask(), 'no setuid')
   t.equal(await readFile(join(to, entries[3]?.path ?? ''), 'utf8'), 'long')
 })
 

@@ -1,3 +1,4 @@
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
@@ -5,8 +6,10 @@ import { AppRunner, type RunnerState } from '../../../lib/apps/process/runner.js
 import { findApp } from '../../../lib/apps/bundle/spec.js'
 import { isAlive } from '../../cli/fixtures/demo.js'
 import { until } from '../../fixtures/until.js'
+import { tempFolder } from '../fixtures/archive.js'
 import { clock as realClock } from '../fixtures/clock.js'
 import { long } from '../../fixtures/long.js'
+import { isWindows } from '../../fixtures/platform.js'
 
 const folder = join(import.meta.dirname, '../fixtures/apps/zoo')
 
@@ -126,7 +129,7 @@ t.test('an app that exits or is killed loses its tasks', async (t) => {
   const never = runner.run({ never: true }, task())
   await runner.run({}, task())
   process.kill(runner.pid as number, 'SIGKILL')
-  await t.rejects(never, { code: 'ERR_PEER_LOST', message: /signal SIGKILL/ })
+  await t.rejects(never, { code: 'ERR_PEER_LOST', message: isWindows ? /exit code 1/ : /signal SIGKILL/ })
 })
 
 t.test('a failed start rejects with the error of the app', async (t) => {
@@ -177,7 +180,7 @@ t.test('stopping an app ends its child processes', async (t) => {
   t.match(states.at(-1), ['stopped'])
 })
 
-t.test('SIGTERM and SIGINT to the app do not end its tasks', { skip: process.platform === 'win32' }, async (t) => {
+t.test('SIGTERM and SIGINT to the app do not end its tasks', { skip: isWindows }, async (t) => {
   for (const signal of ['SIGTERM', 'SIGINT'] as const) {
     const { runner } = await zoo(t, 'echo')
     await runner.start()
@@ -276,7 +279,8 @@ t.test(
 
 t.test('forwards long lines from stdout and stderr, and searches only their start for errors', async (t) => {
   const line = ' EADDRINUSE'.padStart(65_536, 'x')
-  const app = t.testdir({ 'logs.mjs': `console.log('${line}'); console.error('${line}'); setInterval(() => {}, 1e6)` })
+  const app = await tempFolder(t)
+  await writeFile(join(app, 'logs.mjs'), `console.log('${line}'); console.error('${line}'); setInterval(() => {}, 1e6)`)
   const { runner, printed } = await zoo(t, 'logs', {}, [], app)
   await runner.start()
   await until(() => printed.length >= 2)

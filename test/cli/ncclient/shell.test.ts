@@ -8,6 +8,7 @@ import { Shell } from '../../../lib/cli/ncclient/shell.js'
 import { on, serve } from '../../netcluster/fixtures/channels.js'
 import { join } from 'node:path'
 import { stat } from 'node:fs/promises'
+import { isWindows } from '../../fixtures/platform.js'
 
 t.test('completes names, dot commands and channels', async (t) => {
   const server = await serve(t, { Apple: {}, Avocado: {}, Banana: {} })
@@ -34,7 +35,7 @@ t.test('prompts on a terminal, answers in order, and stores the history', async 
   t.ok(printed.indexOf('[\n') < printed.indexOf('"channel": "control"'))
   t.match(await text(errors.end()), /channel "none" does not exist/)
   t.strictSame((await History.open(file)).lines, ['.exit', 'nc', 'showchannel("control")', 'showchannel("none")'])
-  t.equal((await stat(file)).mode & 0o777, 0o600)
+  if (!isWindows) t.equal((await stat(file)).mode & 0o777, 0o600)
 })
 
 t.test('rejects at once while the server is away', async (t) => {

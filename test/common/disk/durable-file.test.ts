@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { stub } from 'sinon'
 import t, { type Test } from 'tap'
 import { createDurable } from '../../../lib/common/disk/durable-file.js'
+import { isWindows } from '../../fixtures/platform.js'
 
 /** Lets `open` return handles on which these methods throw. */
 function openWithout(t: Test, ...methods: (keyof FileHandle)[]) {
@@ -35,7 +36,8 @@ async function writesAll(t: Test): Promise<void> {
     await file.close()
   }
   const { mode, mtimeMs } = statSync(path)
-  t.strictSame([readFileSync(path, 'utf8'), mode & 0o777, mtimeMs], ['text', 0o664, 7_250])
+  t.strictSame([readFileSync(path, 'utf8'), mtimeMs], ['text', 7_250])
+  if (!isWindows) t.equal(mode & 0o777, 0o664)
   await t.rejects(createDurable(path, 'wx', 0o600), { code: 'EEXIST' })
 }
 
@@ -49,5 +51,5 @@ t.test('under the permission model, each write waits for the disk', async (t) =>
   t.teardown(() => void Reflect.deleteProperty(process, 'permission'))
   const opened = openWithout(t, 'sync', 'utimes', 'chmod', 'chown')
   await writesAll(t)
-  t.equal(Number(opened.firstCall.args[1]) & constants.O_SYNC, constants.O_SYNC)
+  if (!isWindows) t.equal(Number(opened.firstCall.args[1]) & constants.O_SYNC, constants.O_SYNC)
 })

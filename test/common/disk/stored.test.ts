@@ -67,8 +67,8 @@ t.test('a failed write is reported once, with the file, and repeated until it su
   const file = new StoredFile({ kind: 'orders', path, text: () => text, failed, clock: world.clock })
   await file.flush()
   await file.flush()
-  const message = new RegExp(`^orders ${path} cannot be written: ENOENT`)
-  t.match(errors, [{ code: 'ENOENT', path, message }])
+  t.match(errors, [{ code: 'ENOENT', path }])
+  t.ok(errors[0]?.message.startsWith(`orders ${path} cannot be written: ENOENT`))
   t.equal(errors.length, 1)
   await mkdir(folder)
   text = 'after'

@@ -10,6 +10,7 @@ import { certificatesOf } from '../../fixtures/tls.js'
 import { until } from '../../fixtures/until.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { contentOf, Disks, hour } from '../fixtures/persistent.js'
+import { isWindows } from '../../fixtures/platform.js'
 
 const noSpace = Object.assign(new Error('no space left'), { code: 'ENOSPC' })
 
@@ -50,7 +51,7 @@ t.test('a restart restores maps and counters before ready(), with one change per
   await second.stop()
   t.strictSame(await disks.read(), expected)
   t.equal(disks.files().length, 1)
-  if (process.platform !== 'win32') t.equal(statSync(disks.files()[0]!).mode & 0o777, 0o600)
+  if (!isWindows) t.equal(statSync(disks.files()[0]!).mode & 0o777, 0o600)
   t.strictSame(disks.warnings, [])
 })
 

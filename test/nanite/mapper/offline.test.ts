@@ -34,7 +34,7 @@ async function stage(t: Test) {
     await rm(folder, { recursive: true, force: true })
   })
   const peer = async (seeds: readonly string[] = []) => {
-    const queue = await openQueue(`file://${folder}`)
+    const queue = await openQueue(`file:${folder}`)
     const peer = await new Telepathine(0, [...seeds]).start().ready()
     ends.push(
       () => peer.stop(),
@@ -45,7 +45,7 @@ async function stage(t: Test) {
   return {
     /** Counts the requests that wait in the queue. */
     async stored() {
-      const queue = await openQueue(`file://${folder}`)
+      const queue = await openQueue(`file:${folder}`)
       const depths = await queue.engine.depths().finally(() => queue.close())
       return depths.reduce((sum, { waiting }) => sum + waiting, 0)
     },

@@ -96,7 +96,10 @@ t.test('connect calls back once connected, or with the error', async (t) => {
   const error = await new Promise<NodeJS.ErrnoException | undefined>(
     (resolve) => void other.connect('missing', resolve),
   )
-  t.match(error, { code: 'ENOENT', message: /channel missing: no server listens at .*missing\.sock/ })
+  t.match(error, {
+    code: 'ENOENT',
+    message: `channel missing: no server listens at ${socketPath(server.socketdir, 'missing')}`,
+  })
   await t.rejects(other.connect(''), { code: 'ERR_OPTION' })
   await other.connect('A')
   t.equal(other.channel, 'A', 'it can connect after a failed attempt')

@@ -5,6 +5,7 @@ import t from 'tap'
 import { NCServer } from '../../../lib/netcluster/index.js'
 import { socketPath } from '../../../lib/netcluster/names.js'
 import { type TestAgent, on, serve, socketFolder } from '../fixtures/channels.js'
+import { isWindows } from '../../fixtures/platform.js'
 
 /** The messages that an agent received from `others` so far: a later message marks their end. */
 async function heardBy(
@@ -50,7 +51,7 @@ t.test('a message from another channel is never a request', async (t) => {
   t.equal(server.config, config)
 })
 
-t.test('sockets are accessible to this user alone, and removed by stop', async (t) => {
+t.test('sockets are accessible to this user alone, and removed by stop', { skip: isWindows }, async (t) => {
   const server = await serve(t, { A: {} })
   const path = socketPath(server.socketdir, 'A')
   t.equal((await stat(path)).mode & 0o777, 0o600)
@@ -66,7 +67,8 @@ t.test('a second server in the same folder is refused, without affecting the fir
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const second = new NCServer()
   second.config = { ...server.config, channels: { Z: {}, ...server.config.channels } }
-  await t.rejects(second.start(), { code: 'EADDRINUSE', message: /control\.sock: another server listens there/ })
+  const message = isWindows ? /-control$/ : /control\.sock: another server listens there/
+  await t.rejects(second.start(), { code: 'EADDRINUSE', message })
   await t.rejects(stat(socketPath(server.socketdir, 'Z')), { code: 'ENOENT' }, 'its other channels are closed')
   const error = await new Promise((resolve) => void second.start(resolve))
   t.match(error, { code: 'EADDRINUSE' })
@@ -118,10 +120,8 @@ t.test('a failed reload changes nothing', async (t) => {
   await t.rejects(server.reload({ channels: { A: {} } }), { code: 'ERR_OPTION' })
   const message = /socketdir must not change/
   await t.rejects(server.reload({ channels, connecttonet: false }), { code: 'ERR_OPTION', message })
-  await t.rejects(server.reload({ socketdir, channels: { ...channels, ['ü'.repeat(60)]: {} }, connecttonet: false }), {
-    code: 'ERR_OPTION',
-    message: /shorter socketdir/,
-  })
+  const tooLong = { socketdir, channels: { ...channels, ['ü'.repeat(60)]: {} }, connecttonet: false }
+  if (!isWindows) await t.rejects(server.reload(tooLong), { code: 'ERR_OPTION', message: /shorter socketdir/ })
   const taken = createServer().listen(0, '127.0.0.1')
   t.teardown(() => taken.close())
   await once(taken, 'listening')

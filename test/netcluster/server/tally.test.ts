@@ -3,8 +3,9 @@ import t from 'tap'
 import { Tally } from '../../../lib/netcluster/server/tally.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { on, serve, socketFolder } from '../fixtures/channels.js'
+import { isWindows } from '../../fixtures/platform.js'
 
-const options = { skip: process.platform === 'win32' && 'Windows has no tally' }
+const options = { skip: isWindows && 'Windows has no tally' }
 
 t.test('the last count can be taken once, without a close', options, async (t) => {
   const folder = await socketFolder(t)

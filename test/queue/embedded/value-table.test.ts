@@ -12,7 +12,7 @@ const valuesOf = ({ engine }: Queue) => need(engine, 'values', 'the test')
 const bytes = Buffer.from('state')
 
 t.test('values in a folder', async (t) => {
-  const url = `file://${await folder(t)}`
+  const url = `file:${await folder(t)}`
   await valueContract(t, () => openQueue(url))
 })
 
@@ -20,10 +20,10 @@ t.test('values in memory', (t) => valueContract(t, memoryQueue().open))
 
 t.test('a backup has the values and their revisions', async (t) => {
   const top = await folder(t)
-  await using queue = await openQueue(`file://${join(top, 'queue')}`)
+  await using queue = await openQueue(`file:${join(top, 'queue')}`)
   const revision = (await valuesOf(queue).replace('g', 'k', 0, bytes)) as number
   await queue.backup(join(top, 'copy'))
-  await using copy = await openQueue(`file://${join(top, 'copy')}`)
+  await using copy = await openQueue(`file:${join(top, 'copy')}`)
   t.same(await valuesOf(copy).get('g', 'k'), { revision, bytes })
   t.ok(((await valuesOf(copy).replace('g', 'other', 0, bytes)) as number) > revision)
 })

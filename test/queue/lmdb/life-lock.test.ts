@@ -6,6 +6,7 @@ import { Neighbours } from '../../../lib/queue/lmdb/neighbours.js'
 import { Gate } from '../../../lib/queue/lmdb/opening.js'
 import { until } from '../../fixtures/until.js'
 import { folder } from '../fixtures/neighbour.js'
+import { isWindows } from '../../fixtures/platform.js'
 
 const failure = (code: string): Error => Object.assign(new Error(code), { code })
 
@@ -26,32 +27,36 @@ function macOS() {
   return system
 }
 
-t.test('on macOS a neighbour that refuses connections is dead only when its lock is free', async (t) => {
-  const [path, system, id] = [await folder(t), macOS(), 'the_other_id']
-  const locks = lifeLocks('darwin', system.open)
-  const neighbours = new Neighbours(path, new Gate(), locks)
-  t.teardown(() => neighbours.close())
-  await neighbours.listen()
-  // a socket that refuses, as one with a full backlog does there
-  const socket = neighbours.sockets.addressOf(id)
-  const listenAndDie = 'net.createServer().listen(process.argv[1], () => process.kill(process.pid, 9))'
-  spawnSync(process.execPath, ['--eval', listenAndDie, socket], { env: {} })
-  locks?.hold(socket)
-  const dead: string[] = []
-  neighbours.meet([id], { notified: () => undefined, died: (each) => dead.push(each) })
-  await until(() => system.refusals + dead.length > 0)
-  t.strictSame(dead, [])
-  closeSync(system.held.get(`${socket}.lock`) as number)
-  system.held.delete(`${socket}.lock`)
-  await until(() => dead.length > 0)
-  t.strictSame(dead, [id])
-  t.ok(fstatSync(system.held.get(`${neighbours.sockets.addressOf(neighbours.id)}.lock`) as number), 'its own lock')
-  neighbours.close()
-  t.strictSame(
-    readdirSync(path).filter((name) => name.endsWith('.lock')),
-    [],
-  )
-})
+t.test(
+  'on macOS a neighbour that refuses connections is dead only when its lock is free',
+  { skip: isWindows },
+  async (t) => {
+    const [path, system, id] = [await folder(t), macOS(), 'the_other_id']
+    const locks = lifeLocks('darwin', system.open)
+    const neighbours = new Neighbours(path, new Gate(), locks)
+    t.teardown(() => neighbours.close())
+    await neighbours.listen()
+    // a socket that refuses, as one with a full backlog does there
+    const socket = neighbours.sockets.addressOf(id)
+    const listenAndDie = 'net.createServer().listen(process.argv[1], () => process.kill(process.pid, 9))'
+    spawnSync(process.execPath, ['--eval', listenAndDie, socket], { env: {} })
+    locks?.hold(socket)
+    const dead: string[] = []
+    neighbours.meet([id], { notified: () => undefined, died: (each) => dead.push(each) })
+    await until(() => system.refusals + dead.length > 0)
+    t.strictSame(dead, [])
+    closeSync(system.held.get(`${socket}.lock`) as number)
+    system.held.delete(`${socket}.lock`)
+    await until(() => dead.length > 0)
+    t.strictSame(dead, [id])
+    t.ok(fstatSync(system.held.get(`${neighbours.sockets.addressOf(neighbours.id)}.lock`) as number), 'its own lock')
+    neighbours.close()
+    t.strictSame(
+      readdirSync(path).filter((name) => name.endsWith('.lock')),
+      [],
+    )
+  },
+)
 
 t.test('a refusal counts alone without a lock file or without locks, but not after another error', async (t) => {
   const socket = `${await folder(t)}/socket`

@@ -6,6 +6,7 @@ import t from 'tap'
 import type { Gate } from '../../../lib/queue/lmdb/opening.js'
 import { until } from '../../fixtures/until.js'
 import { connectTo, folder, neighbourIn, type TestNeighbour } from '../fixtures/neighbour.js'
+import { isWindows } from '../../fixtures/platform.js'
 
 t.test('no process commits while another opens the folder', async (t) => {
   const path = await folder(t)
@@ -74,12 +75,14 @@ t.test('a process with a lower id goes first, even if it comes after the others 
 t.test('the folder opens although a process is dead and another one does not answer', async (t) => {
   const path = await folder(t)
   const { neighbours } = await neighbourIn(t, path)
-  // a dead process leaves its socket behind
-  const gone = createServer().listen(join(path, 'gone.sock'))
-  await once(gone, 'listening')
-  await rename(join(path, 'gone.sock'), join(path, 'left.sock'))
-  gone.close()
-  const silent = createServer().listen(join(path, 'silent.sock'))
+  if (!isWindows) {
+    // a dead process leaves its socket behind
+    const gone = createServer().listen(join(path, 'gone.sock'))
+    await once(gone, 'listening')
+    await rename(join(path, 'gone.sock'), join(path, 'left.sock'))
+    gone.close()
+  }
+  const silent = createServer().listen(neighbours.sockets.addressOf('silent'))
   await once(silent, 'listening')
   t.teardown(() => silent.close())
   t.equal(await neighbours.opening.alone(() => 'opened'), 'opened')

@@ -17,7 +17,7 @@ function timesOf(work: Dispatcher, name: string): number[] {
 }
 
 t.test('schedules in a folder keep the contract', async (t) => {
-  const url = `file://${await folder(t)}`
+  const url = `file:${await folder(t)}`
   await scheduleContract(t, () => openQueue(url))
 })
 
@@ -28,14 +28,14 @@ t.test('schedules in memory keep the contract', async (t) => {
 })
 
 t.test('each second has one job while processes come and go', async (t) => {
-  const url = `file://${await folder(t)}`
+  const url = `file:${await folder(t)}`
   const result = await runTicks(() => openQueue(url), 40, 1)
   t.match(result, { missing: 0, doubled: 0 })
   t.ok(result.processes > 1)
 })
 
 t.test('a schedule runs, is listed, paused and removed by any peer', async (t) => {
-  const url = `file://${await folder(t)}`
+  const url = `file:${await folder(t)}`
   const a = await peerWith(t, await openQueue(url))
   const b = await peerWith(t, await openQueue(url), [a.peer.name])
   const done: unknown[] = []
@@ -76,7 +76,7 @@ t.test('a schedule runs, is listed, paused and removed by any peer', async (t) =
 })
 
 t.test('invalid schedules are refused', async (t) => {
-  const { work } = await peerWith(t, await openQueue(`file://${await folder(t)}`))
+  const { work } = await peerWith(t, await openQueue(`file:${await folder(t)}`))
   const refused = { code: 'ERR_OPTION' }
   await t.rejects(work.schedule('x', 'tomorrow'), refused)
   await t.rejects(work.schedule('x', 1), refused)
