@@ -5,6 +5,7 @@ import { addJoinOptions, join, type JoinOptions } from '../nanite/join.js'
 import { integer, repeatable } from '../common/arguments.js'
 import { aborted, exit, listenForSignals, stopPeer } from '../common/shutdown.js'
 import { print, printJSON } from '../common/output.js'
+import { useOutputAs } from '../common/stdio.js'
 
 interface Options extends JoinOptions {
   readonly tag?: readonly string[]
@@ -32,6 +33,7 @@ export function agent(program: Command): void {
 }
 
 async function run(dir: string, options: Options): Promise<void> {
+  useOutputAs('log')
   const { requested, forced } = listenForSignals()
   const [{ Agent }, { loadActors }] = await Promise.all([
     import('../../nanite/index.js'),

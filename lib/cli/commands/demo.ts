@@ -1,4 +1,5 @@
 import type { Command } from 'commander'
+import { useOutputAs } from '../common/stdio.js'
 
 /** Adds the command `demo`: runs a cluster of five processes on this machine and prints what happens. */
 export function demo(program: Command): void {
@@ -10,6 +11,7 @@ export function demo(program: Command): void {
 }
 
 async function run(stay: boolean): Promise<void> {
+  if (stay) useOutputAs('log')
   const [{ Cluster }, { Screen }, { show }] = await Promise.all([
     import('../demo/cluster.js'),
     import('../demo/screen.js'),

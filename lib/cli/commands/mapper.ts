@@ -6,6 +6,7 @@ import type { Mapper } from '../../nanite/index.js'
 import { addJoinOptions, join, type JoinOptions } from '../nanite/join.js'
 import { warn } from '../common/output.js'
 import { aborted, exit, listenForSignals, stopPeer } from '../common/shutdown.js'
+import { useOutputAs } from '../common/stdio.js'
 
 interface Options extends JoinOptions {
   readonly history: string
@@ -36,6 +37,7 @@ The shell also reads from a pipe, and then waits for the answers.`,
 }
 
 async function run(options: Options): Promise<void> {
+  useOutputAs('report')
   const [nanite, { runShell, tableOf }] = await Promise.all([
     import('../../nanite/index.js'),
     import('../nanite/shell.js'),

@@ -2,6 +2,7 @@ import { homedir } from 'node:os'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import { History } from '../ncclient/history.js'
+import { readServerConfig } from '../settings/server-config.js'
 
 /** Adds the command `ncclient`: a shell that controls the channel server of this machine. */
 export function ncclient(program: Command): void {
@@ -15,12 +16,12 @@ export function ncclient(program: Command): void {
 }
 
 async function run(path: string | undefined, options: { history: string }): Promise<void> {
-  const [{ NCAgent, readConfig }, { Requests }, { Shell }] = await Promise.all([
+  const [{ NCAgent }, { Requests }, { Shell }] = await Promise.all([
     import('../../netcluster/index.js'),
     import('../ncclient/requests.js'),
     import('../ncclient/shell.js'),
   ])
-  const { socketdir } = path === undefined ? {} : await readConfig(path)
+  const { socketdir } = path === undefined ? {} : await readServerConfig(path)
   const agent = new NCAgent(socketdir === undefined ? {} : { socketdir })
   await agent.connect('control')
   try {

@@ -1,8 +1,11 @@
 import type { Command } from 'commander'
-import { codeOf, reasonOf } from '../../common/thrown.js'
+import { codeOf } from '../../common/thrown.js'
 import type { NCServer } from '../../netcluster/index.js'
 import { warn } from '../common/output.js'
 import { exit } from '../common/shutdown.js'
+import { useOutputAs } from '../common/stdio.js'
+import { explain } from '../settings/diagnostics.js'
+import { readServerConfig } from '../settings/server-config.js'
 
 /** Adds the command `ncserver`: runs the channel server of this machine. */
 export function ncserver(program: Command): void {
@@ -15,10 +18,11 @@ export function ncserver(program: Command): void {
 }
 
 async function run(path: string | undefined): Promise<void> {
-  const { NCServer: Server, readConfig } = await import('../../netcluster/index.js')
+  useOutputAs('log')
+  const { NCServer: Server } = await import('../../netcluster/index.js')
   const server = new Server()
   server.on('error', ({ message }) => warn(message))
-  if (path !== undefined) server.config = await readConfig(path)
+  if (path !== undefined) server.config = await readServerConfig(path)
   const asked = new Promise<void>((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => resolve())
   })
@@ -35,12 +39,11 @@ async function run(path: string | undefined): Promise<void> {
 }
 
 async function reload(server: NCServer, path: string): Promise<void> {
-  const { readConfig } = await import('../../netcluster/index.js')
   try {
-    await server.reload(await readConfig(path))
+    await server.reload(await readServerConfig(path))
     process.stdout.write(`${status(server)}\n`)
   } catch (error) {
-    warn(reasonOf(error))
+    warn(explain(error))
   }
 }
 

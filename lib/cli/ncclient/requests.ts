@@ -1,4 +1,6 @@
-import { type NCAgent, type NCConfig, type NCPacket, readConfig } from '../../netcluster/index.js'
+import type { NCAgent, NCConfig, NCPacket } from '../../netcluster/index.js'
+import { explain } from '../settings/diagnostics.js'
+import { readServerConfig } from '../settings/server-config.js'
 
 const answerMs = 10_000
 
@@ -37,7 +39,9 @@ export class Requests {
 
   async #reload(path: unknown): Promise<unknown> {
     if (typeof path !== 'string') throw new Error(`path must be a string, as in reloadconfig('/path/to/config.json')`)
-    return this.#ask('reloadconfig', await readConfig(path))
+    return this.#ask('reloadconfig', await readServerConfig(path)).catch((cause: unknown) => {
+      throw new Error(explain(cause), { cause })
+    })
   }
 
   /** Sends a request and waits for the answer. Answers arrive in the order of the requests. */

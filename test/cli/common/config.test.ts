@@ -70,7 +70,7 @@ t.test('accepts any JSON for an option with a JSON value', async (t) => {
 t.test('refuses invalid values and names their source', async (t) => {
   await t.rejects(options(t, [], {}, { nmae: 'x' }), /\.json: option must be one of name, size, host.*, got "nmae"/)
   await t.rejects(options(t, [], {}, { size: 10 }), /option size must be an integer from 1 to 9, got 10/)
-  await t.rejects(options(t, [], {}, { name: { a: 1 } }), /option name must be .*, got \{"a":1\}/)
+  await t.rejects(options(t, [], {}, { name: { a: 1 } }), /option name must be .*, got an object/)
   await t.rejects(options(t, [], {}, { private: 'yes' }), /option private must be true or false, got "yes"/)
   await t.rejects(options(t, [], { TELEPATHINE_PRIVATE: 'maybe' }), /TELEPATHINE_PRIVATE: option private .*"maybe"/)
   await t.rejects(options(t, [], {}, []), /must contain an object/)

@@ -1,0 +1,77 @@
+import { fstatSync, writeFileSync } from 'node:fs'
+import { warn } from './output.js'
+
+/**
+ * What stdout is to a command, which decides what happens when a write fails:
+ *
+ * - `result`: the command only prints, so it exits.
+ * - `report`: the command finishes its work first.
+ * - `log`: the command is a server. It keeps running, and its exit code is unaffected.
+ */
+type OutputRole = 'result' | 'report' | 'log'
+
+/** Limit for output that waits for a stalled reader. Node.js itself buffers writes to a pipe without a limit. */
+export const backlogMax = 8 << 20
+/** How long a server that is exiting waits for its log to be read. */
+const logFlushMs = 3_000
+
+let role: OutputRole = 'result'
+let hasWarned = false
+
+/** Handles write errors. Node.js keeps both streams open after one, so output resumes once a full disk has room. */
+export function handleOutputErrors(): void {
+  process.stderr.on('error', () => undefined)
+  process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
+    if (role === 'log') return warnOfLoss(message)
+    // EPIPE is not a failure: the reader has seen enough, as with `| head`.
+    if (code !== 'EPIPE') {
+      warnOfLoss(message)
+      process.exitCode = 1
+    }
+    if (role === 'result') process.exit()
+  })
+  if (fstatSync(1).isFile()) process.stdout._write = writeFully
+}
+
+/** Keeps the command running when stdout fails. */
+export function useOutputAs(wanted: 'report' | 'log'): void {
+  role = wanted
+  if (role === 'log') for (const stream of [process.stdout, process.stderr]) limitBacklog(stream)
+}
+
+/** Waits until pending output is written. A stalled log reader can only delay a server's exit, not prevent it. */
+export function flushOutput(): Promise<unknown> {
+  const writes = [process.stdout, process.stderr].map((stream) => new Promise((done) => stream.write('', done)))
+  return new Promise((done) => {
+    void Promise.all(writes).then(done)
+    if (role === 'log') setTimeout(done, logFlushMs)
+  })
+}
+
+/** Node.js ignores a partial write to a file, so output truncated by a full disk would look like a success. */
+function writeFully(chunk: Uint8Array, _: string, done: (error?: Error) => void): void {
+  try {
+    writeFileSync(1, chunk)
+  } catch (error) {
+    return done(error as Error)
+  }
+  return done()
+}
+
+/** Wraps `write` so that the limit also covers `console.log` in actors and message dumps. */
+function limitBacklog(stream: NodeJS.WriteStream): void {
+  const write = stream.write.bind(stream) as (...args: unknown[]) => boolean
+  stream.write = (...args: unknown[]): boolean => {
+    if (stream.writableLength < backlogMax || args[0] === '') return write(...args)
+    if (stream === process.stdout) warnOfLoss('its reader is too slow')
+    const done = args.at(-1)
+    if (typeof done === 'function') process.nextTick(done)
+    return false
+  }
+}
+
+function warnOfLoss(reason: string): void {
+  if (hasWarned) return
+  hasWarned = true
+  warn(`cannot write to stdout: ${reason}${role === 'log' ? '; log lines are dropped until it is writable again' : ''}`)
+}

@@ -1,0 +1,56 @@
+import { unwrapped } from '../../common/disk/text-files.js'
+import { type Setting, stringsOf } from './setting.js'
+
+/** `${KEY}`, `${KEY:-default}`, `$(KEY)`, `$(cat file)`, `{{ .Values.key }}` and `$MY_KEY`, anywhere in a string. */
+const placeholder =
+  /\$\{[A-Za-z_][\w.]*(?:[:?-][^{}]*)?\}|\$\([A-Za-z_][\w ./-]+\)|\{\{[\w .|-]+\}\}|\$[A-Z]{2,}_[A-Z]{2,}/
+/** `$KEY` and `%KEY%` also occur by chance inside passwords, so they must be a whole value or segment. */
+const bareVariable = /^(?:\$[A-Z_]{2,}\d?|\$[A-Za-z][A-Za-z\d]*(?:_[A-Z]+|_[a-z]+)+|%[A-Z][A-Z\d_]{2,}%)$/
+/** A comma can be part of a key, so this requires something that looks like a whole key on each side. */
+const joinedKeys = /^[\w+/="[-]{16,}(?:\s*,\s*[\w+/="\]-]{16,})+$/
+const homePath = /^(?:file:)?~(?:$|[\w.-]*[\\/])/
+
+/** Returns a warning for each way in which a setting is probably misread. Values may be secret, so none is quoted. */
+export function mistakesIn(setting: Setting): string[] {
+  const { label, value, shape } = setting
+  if (shape === 'json' && typeof value === 'object' && value !== null) {
+    return Object.entries(value).flatMap(([key, inner]: [string, unknown]) =>
+      mistakesIn({ ...setting, label: `${label}.${key}`, value: inner }),
+    )
+  }
+  const found = [listMistake(setting), ...stringsOf(value).flatMap((text) => [...stringMistakes(setting, text)])]
+  return [...new Set(found)].filter((each) => each !== undefined).map((mistake) => `${label} ${mistake}`)
+}
+
+function listMistake({ name, value, shape }: Setting): string | undefined {
+  if (!Array.isArray(value)) return undefined
+  if (value.length === 0 && name === 'network') {
+    return 'is an empty list, so it sets no key; add one from telepathine keygen, or remove the setting'
+  }
+  if (shape !== 'single') return undefined
+  if (value.length === 0) return 'is an empty list, so it sets nothing; give it a value, or remove the setting'
+  return `takes a single value, got a list of ${value.length}; write one value without brackets`
+}
+
+function* stringMistakes({ name, shape, isPath }: Setting, given: string): Generator<string> {
+  const text = unwrapped(given)
+  const segments = name === 'network' || name === 'token' ? [text] : text.split(/[\\/:@=,.-]/)
+  if (placeholder.test(text) || segments.some((segment) => bareVariable.test(segment))) {
+    const wanted = name === 'appEnv' ? 'the plain name of the variable' : 'the actual value'
+    yield `contains a placeholder, which is not expanded; replace it with ${wanted}`
+  }
+  // Seeds are split at commas, and the first peer of a cluster has none.
+  if (shape === 'json' || name === 'seed') return
+  if (text === '') yield 'has an empty value; fill it in, or remove it'
+  if (isPath && homePath.test(text)) yield 'starts with ~, which is not expanded; use an absolute path'
+  if (name === 'appEnv' && text.includes('=')) {
+    yield "takes variable names, not NAME=value; set the variable in the peer's environment, and list only its name"
+  } else if (shape === 'list' && looksLikeList(name, text)) {
+    yield 'is not split at commas or spaces; use a list such as ["a", "b"] in the config file'
+  }
+}
+
+function looksLikeList(name: string, text: string): boolean {
+  if (name === 'network') return joinedKeys.test(text)
+  return name === 'appEnv' ? /[,;\s]/.test(text) : text.includes(',')
+}

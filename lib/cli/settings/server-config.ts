@@ -1,0 +1,18 @@
+import type { NCConfig } from '../../netcluster/index.js'
+import { review } from './diagnostics.js'
+import type { Setting } from './setting.js'
+
+const shapes: Readonly<Record<string, Setting['shape']>> = { channels: 'json', network: 'list', seeds: 'list' }
+
+/** Reads the config file of `ncserver`, and warns about likely mistakes. The server validates the content. */
+export async function readServerConfig(file: string): Promise<NCConfig> {
+  const { readConfig } = await import('../../netcluster/index.js')
+  const config = await readConfig(file)
+  // The content is not quoted, because the user may have passed a key file by mistake.
+  if (typeof config !== 'object' || config === null) throw new Error(`${file} must contain an object with channels`)
+  for (const [name, value] of Object.entries(config) as [string, unknown][]) {
+    if (!/^\w+$/.test(name)) continue
+    review({ name, label: `${file}: ${name}`, value, shape: shapes[name] ?? 'single', isPath: name === 'socketdir' })
+  }
+  return config
+}

@@ -1,0 +1,16 @@
+/** A value that the user gave to a command. */
+export interface Setting {
+  /** The key in a config file: `appEnv`. */
+  readonly name: string
+  /** Where and how the user wrote it: `peer.json: option appEnv`, or `option --app-env`. */
+  readonly label: string
+  readonly value: unknown
+  /** Whether the setting takes one value, a list of values, or nested JSON. */
+  readonly shape: 'single' | 'list' | 'json'
+  readonly isPath: boolean
+}
+
+/** Returns the strings in a value or a list. */
+export function stringsOf(value: unknown): string[] {
+  return [value].flat().filter((each) => typeof each === 'string')
+}
