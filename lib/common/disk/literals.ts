@@ -14,7 +14,7 @@ const plainEscape = /^\\(?:[\\"'/\r\n\u2028\u2029]|u\w{4})/
 /** Escapes that a text may mean. In a path they are the beginning of a name. */
 const textEscape = /^\\(?:[nrt]|x\w\w)/
 const pathStart = /^(?:[A-Za-z]:|\.\.?)\\/
-const pathName = /^(?:data|apps|deployKey|socketdir)$/
+const pathName = /^(?:data|apps|deployKey|persistShared|socketdir)$/
 /** All peers must read these alike, whatever their release. */
 const sharedName = /^(?:network|cluster)$/
 

@@ -83,6 +83,8 @@ t.test('reads a single backslash in a pattern or a path as itself, with a warnin
   }
   await writeFile(file, raw`{ "data": "var\tmp", "mixed": "a\\.b\d\u00fc" }`)
   await warningsOf(async () => t.strictSame(await readSettings(file), { data: raw`var\tmp`, mixed: raw`a\.b\dü` }))
+  await writeFile(file, raw`{ "persistShared": "state\new" }`)
+  await warningsOf(async () => t.strictSame(await readSettings(file), { persistShared: raw`state\new` }))
   await writeFile(file, raw`{ "data": "D:\data\" }`)
   await warningsOf(() => t.rejects(readSettings(file), /at 1:\d+; write a backslash before a closing quote as \\\\$/))
 })
