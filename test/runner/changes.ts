@@ -3,9 +3,11 @@ import { text } from 'node:stream/consumers'
 import { hasLongCases, releaseSuiteOf, suiteOf, testFiles } from './suites.js'
 
 const packaging = 'archive laptop guides bundlers projects runtimes'
-const protocol = 'long seeds search simulation cost fuzz releases upgrade network'
+const protocol = 'long seeds search simulation cost fuzz releases upgrade network kubernetes'
 const sockets = `${protocol} nodes laptop runtimes programs guides-package`
 const durable = 'long search simulation cost fuzz brokers newer postgres redis releases upgrade network'
+/** Tests run the programs of the guides behind proxies, in the browser and with each driver. */
+const guides = 'guides-package programs-examples network browser postgres-engine long-others projects laptop cases'
 const layer = 'long-others programs guides-package runtimes'
 
 /**
@@ -23,7 +25,7 @@ export const partsByPath: Readonly<Record<string, string>> = {
   'lib/entities/': `${layer} long-work search-work simulation-seeds postgres browser`,
   'lib/stores/': `${layer} cost postgres redis bundlers nodes`,
   'lib/socketio/': `${layer} network browser upgrade-restarts nodes`,
-  'lib/http/': `${layer} network browser fuzz nodes bundlers`,
+  'lib/http/': `${layer} network kubernetes browser fuzz nodes bundlers`,
   'lib/metrics/': `${layer} browser`,
   'lib/dashboard/': 'browser bundlers',
   'lib/apps/': `${layer} fuzz nodes`,
@@ -37,9 +39,10 @@ export const partsByPath: Readonly<Record<string, string>> = {
   'examples/': 'programs guides-package browser network redis',
   'build/': `${packaging} cost audit browser`,
   'bench/': 'cost',
+  'test/kubernetes/': 'kubernetes',
   'docs/api/': '',
-  // Tests run the programs of the guides behind proxies, in the browser and with each driver.
-  'docs/': 'guides-package programs-examples network browser postgres-engine long-others projects laptop cases',
+  'docs/machines.md': `${guides} kubernetes`,
+  'docs/': guides,
   'README.md': 'long-others guides programs bundlers archive browser laptop',
   'CONTRIBUTING.md': 'guides-package',
   'SECURITY.md': 'guides-package',

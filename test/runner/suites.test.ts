@@ -24,7 +24,9 @@ const onLinux = { skip: process.platform !== 'linux' }
 t.test('each test file is in exactly one suite that .ci/run or .ci/deep runs', async (t) => {
   t.match(read('.ci/run'), /^step .* 'npm install && npm test'$/m)
   t.match(read('.ci/run'), /^step .* tests_on 24 gate web$/m)
-  const inDeep = captures(read('.ci/deep'), /^part (\S+) .*['"] suite\b/gm)
+  const inDeep = [/^part (\S+) .*['"] suite\b/gm, /&& suites (\S+)$/gm].flatMap((form) =>
+    captures(read('.ci/deep'), form),
+  )
   t.strictSame(['quick', 'gate', ...inDeep].flatMap(filesOf).sort(), testFiles())
   t.ok(inDeep.includes('cases'))
 })

@@ -51,6 +51,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   ],
   'simulation-seeds': ['test/simulation/search/', 'test/simulation/'],
   network: ['test/cluster/namespaces.', 'test/cluster/proxies.', 'test/socketio/recovery/recovery.deep.'],
+  kubernetes: ['test/kubernetes/'],
   browser: ['test/build/site/', 'test/dashboard/', 'test/cluster/chat.'],
   'programs-examples': ['test/docs.', 'test/examples.', 'test/cluster/apps.'],
   'programs-commands': ['test/cli/'],

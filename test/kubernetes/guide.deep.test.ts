@@ -1,0 +1,26 @@
+/** Runs scenarios.ts in a sandbox. `KUBERNETES_SCENARIOS` selects scenarios with a regular expression. */
+import { mkdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { fileMs } from '../fixtures/limits.js'
+import { releasedPackage, releases } from '../fixtures/release.js'
+import { top, transpiled } from '../fixtures/script.js'
+import { testEnv } from '../runner/suites.js'
+import { missingPrerequisite, sandboxed } from './fixtures/sandbox.js'
+
+const missing = missingPrerequisite()
+const skip = missing !== undefined && `LEFT OUT: ${missing}; run .ci/deep kubernetes as root`
+
+t.setTimeout(fileMs)
+t.test('the manifests of docs/machines.md', { skip, timeout: fileMs }, async (t) => {
+  const logs = join(top, '.tap/logs/kubernetes')
+  rmSync(logs, { recursive: true, force: true })
+  mkdirSync(logs, { recursive: true })
+  const release = await releasedPackage(releases.at(-1)!.commit)
+  const pattern = process.env['KUBERNETES_SCENARIOS'] ?? ''
+  const [command, ...args] = sandboxed(
+    [process.execPath, ...transpiled, join(import.meta.dirname, 'scenarios.ts'), logs, release, pattern],
+    { ...testEnv, TAP_TIMEOUT: String(fileMs / 1_000) },
+  )
+  await t.spawn(command, args, { timeout: fileMs }, 'on Kubernetes')
+})

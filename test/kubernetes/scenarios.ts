@@ -1,0 +1,166 @@
+/** What operators do with the manifests of docs/machines.md. guide.deep.test.ts runs this file in a sandbox. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import t, { type Test } from 'tap'
+import { until } from '../fixtures/until.js'
+import { App, type AppOptions } from './fixtures/app.js'
+import type { Container } from './fixtures/container.js'
+import { startControlPlane } from './fixtures/control-plane.js'
+import { buildImages, commandsOf, manifests, releasedManifest } from './fixtures/guide.js'
+import { prepareSandbox } from './fixtures/sandbox.js'
+
+const [logs = '', release = '', pattern = ''] = process.argv.slice(2)
+
+/** How long a fault lasts: enough for the DNS cache to expire (30 s), and then for a readiness probe to fail (6 s). */
+const faultMs = 45_000
+/** At this age, a lone peer stays ready when one seed rejects it. */
+const establishedMs = 30_000
+const wrongKey = 'not-the-key-of-this-cluster'
+
+await prepareSandbox(logs)
+await buildImages(release)
+await startControlPlane()
+
+await scenario(
+  'a lone pod that was rejected in its first 30 s recovers',
+  // The rejection has to come within 30 s, so this runs alone and without a DNS cache.
+  { namespace: 'young', manifest: manifests.single, cachesDns: false },
+  async (t, app) => {
+    const healthy = app.running[0]!
+    await app.kubectl(`set env deployment/my-app NETWORK_KEY=${wrongKey}`)
+    await until(() => !healthy.isReady)
+    const replicaSet = app.running.at(-1)!.pod.metadata.ownerReferences[0].name
+    for (const command of commandsOf('kubectl rollout undo', { replicaset: replicaSet })) await app.kubectl(command)
+    await app.rolledOut()
+    t.strictSame(namesOf(app.serving), [healthy.name], 'the healthy pod serves again')
+  },
+)
+
+// The remaining scenarios mostly wait.
+t.jobs = 4
+
+scenario(
+  'a lone pod that two misconfigured pods outvote recovers',
+  { namespace: 'outvoted', manifest: manifests.single },
+  async (t, app) => {
+    const healthy = app.running[0]!
+    await until(() => healthy.ageMs > establishedMs)
+    await app.setSecret(wrongKey)
+    await app.kubectl('scale deployment/my-app --replicas=3')
+    await until(() => !healthy.isReady)
+    const misconfigured = app.running.slice(1)
+    await app.setSecret()
+    const pods = namesOf(misconfigured).join(' ')
+    for (const command of commandsOf('kubectl delete pod', { pods })) await app.kubectl(command)
+    await app.rolledOut()
+    t.ok(app.serving.includes(healthy), 'the healthy pod serves again')
+    t.strictSame(namesOf(misconfigured.filter(({ wasReady }) => wasReady)), [], 'no misconfigured pod was ever ready')
+  },
+)
+
+for (const [namespace, who, manifest] of [
+  ['wrong-key', 'three pods', manifests.deployment],
+  ['wrong-key-single', 'an established lone pod', manifests.single],
+] as const) {
+  scenario(`a wrong key and its undo don't affect ${who}`, { namespace, manifest }, async (t, app) => {
+    const healthy = app.running
+    await until(() => healthy.every(({ ageMs }) => ageMs > establishedMs))
+    await app.kubectl(`set env deployment/my-app NETWORK_KEY=${wrongKey}`)
+    await until(() => app.running.length > healthy.length)
+    const misconfigured = app.running.at(-1)!
+    await until(() => misconfigured.hasStarted)
+    await sleep(faultMs)
+    await app.kubectl('rollout undo deployment/my-app')
+    await app.rolledOut()
+    t.strictSame(namesOf(app.serving), namesOf(healthy), 'no healthy pod was replaced')
+    t.strictSame(namesOf(healthy.filter(({ lostReadiness }) => lostReadiness)), [], 'they stayed ready')
+    t.notOk(misconfigured.wasReady, 'the new pod was never ready')
+    t.match(misconfigured.output, /network key/, 'its log says why')
+  })
+}
+
+scenario('a rollout pauses during a DNS outage', { namespace: 'dns-outage' }, async (t, app) => {
+  const old = app.running
+  await app.dns.stop()
+  await app.kubectl('rollout restart deployment/my-app')
+  await until(() => app.running.some((container) => !old.includes(container) && container.ageMs > faultMs))
+  t.strictSame(namesOf(app.serving), namesOf(old), 'only the old pods serve')
+  // The waiting pod can become ready just before its next lookup, so this scenario allows empty reads.
+  app.dns.start()
+  await app.rolledOut()
+  checkReplaced(t, app, old)
+  t.equal(app.client.unavailable, 0, 'a pod was ready at all times')
+})
+
+for (const [namespace, what, manifest] of [
+  ['restart', 'the Deployment', manifests.deployment],
+  ['restart-no-shell', 'an image without a shell', manifests.withoutShell],
+  ['restart-stateful', 'the StatefulSet', manifests.statefulSet],
+] as const) {
+  scenario(`a rolling restart of ${what} has no downtime`, { namespace, manifest }, (t, app) =>
+    checkRollout(t, app, () => app.kubectl(`rollout restart ${app.workload}`)),
+  )
+}
+
+scenario(
+  'an upgrade from the latest release has no downtime',
+  { namespace: 'upgrade', manifest: releasedManifest(release) },
+  (t, app) => checkRollout(t, app, () => app.apply(manifests.deployment)),
+)
+
+scenario('shared data survives the deletion of all pods', { namespace: 'delete-all' }, async (t, app) => {
+  const old = app.running
+  // Longer than the drain of server.js (5 s), so that only preStop keeps the old pods running long enough.
+  app.kubelet.startDelayMs = 8_000
+  await app.kubectl('delete pod --all')
+  await app.rolledOut()
+  checkReplaced(t, app, old)
+  t.equal(app.client.emptyReads, 0, 'no pod was ready without the data')
+})
+
+scenario(
+  'shared data survives scaling the StatefulSet to zero',
+  { namespace: 'scale-to-zero', manifest: manifests.statefulSet },
+  async (t, app) => {
+    const old = app.running
+    await app.kubectl('scale statefulset/my-app --replicas=0')
+    await until(() => app.running.length === 0)
+    await app.kubectl('scale statefulset/my-app --replicas=3')
+    await until(() => app.serving.length === 3)
+    checkReplaced(t, app, old)
+    t.equal(app.client.emptyReads, 0, 'no pod was ready without the data')
+  },
+)
+
+/** Deploys the app, runs `operate` while a client writes to it, and checks that no write was lost. */
+function scenario(name: string, options: AppOptions, operate: (t: Test, app: App) => Promise<void>) {
+  return t.test(name, { skip: !new RegExp(pattern).test(name) }, async (t) => {
+    const app = await App.deploy(t, options)
+    await operate(t, app)
+    const { client } = app
+    await client.stop()
+    t.strictSame(client.failures, [], 'no request failed')
+    const checks = app.running.map(async (container) => {
+      const losses = await client.lossesAt(container)
+      t.strictSame(losses, { entries: 0, counts: 0 }, `${container.name} has all ${client.writes} writes`)
+    })
+    await Promise.all(checks)
+  })
+}
+
+async function checkRollout(t: Test, app: App, start: () => Promise<void>): Promise<void> {
+  const old = app.running
+  await start()
+  t.comment(`the rollout took ${Math.round((await app.rolledOut()) / 1_000)} s`)
+  checkReplaced(t, app, old)
+  t.equal(app.client.unavailable, 0, 'a pod was ready at all times')
+  t.equal(app.client.emptyReads, 0, 'no pod was ready without the data')
+}
+
+function checkReplaced(t: Test, app: App, old: readonly Container[]): void {
+  t.strictSame(namesOf(old.filter(({ exitCode }) => exitCode !== 0)), [], 'all old pods exited cleanly')
+  t.equal(app.serving.length, old.length, 'as many new pods serve')
+}
+
+function namesOf(containers: readonly Container[]): string[] {
+  return containers.map(({ name }) => name)
+}
