@@ -1,10 +1,8 @@
-import { once } from 'node:events'
 import type { Command } from 'commander'
 import { type PeerAddress, integer } from './arguments.js'
 import { type AskOptions, peerCommand, clientFor, interruption } from './ask.js'
 import type { Line } from './client.js'
 import { print, printJSON, warn } from './output.js'
-import { backlogMax } from './stdio.js'
 
 /** A command that prints events or keys until Ctrl-C. */
 export interface Following {
@@ -38,7 +36,6 @@ export function followCommand(program: Command, { name, description, of, show }:
           if (options.json) printJSON(withoutType(line))
           else print(show(line))
           if (--left === 0) return
-          if (process.stdout.writableLength > backlogMax) await once(process.stdout, 'drain', { signal: interrupted })
         }
         throw new Error(`${client.name} has stopped`)
       } catch (error) {

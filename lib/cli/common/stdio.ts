@@ -11,7 +11,7 @@ import { warn } from './output.js'
 type OutputRole = 'result' | 'report' | 'log'
 
 /** Limit for output that waits for a stalled reader. Node.js itself buffers writes to a pipe without a limit. */
-export const backlogMax = 8 << 20
+const backlogMax = 8 << 20
 /** How long a server that is exiting waits for its log to be read. */
 const logFlushMs = 3_000
 
@@ -73,5 +73,5 @@ function limitBacklog(stream: NodeJS.WriteStream): void {
 function warnOfLoss(reason: string): void {
   if (hasWarned) return
   hasWarned = true
-  warn(`cannot write to stdout: ${reason}${role === 'log' ? '; log lines are dropped until it is writable again' : ''}`)
+  warn(`cannot write to stdout: ${reason}${role === 'log' ? '; log lines are dropped' : ''}`)
 }
