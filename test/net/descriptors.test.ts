@@ -7,16 +7,16 @@ t.test('a process with free descriptors has no shortage', async (t) => {
   t.equal(descriptorShortage(), undefined)
 })
 
-t.test('a peer that only listens logs EMFILE when it runs out', { skip: isWindows && 'needs ulimit' }, async (t) => {
+t.test('a peer that only listens warns about EMFILE', { skip: isWindows && 'needs ulimit' }, async (t) => {
   const code = `
     import { openSync } from 'node:fs'
     import { Telepathine } from '${sourceOf('telepathine')}'
-    await new Telepathine(0, [], { logger: { warn: console.log, info: console.log } }).start().joined()
+    await new Telepathine(0).start().joined()
     setInterval(() => {
       try {
         for (;;) openSync('/dev/null')
       } catch {}
     }, 10)`
   const script = new Script(t, await scriptFile(t, code), [], {}, ['sh', '-c', 'ulimit -n 1024 && exec "$@"', 'sh'])
-  t.ok(await script.prints((lines) => lines.some((line) => line.includes('run out of file descriptors (EMFILE)'))))
+  t.ok(await script.prints(() => script.stderr.includes('run out of file descriptors (EMFILE)')))
 })

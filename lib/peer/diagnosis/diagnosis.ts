@@ -50,7 +50,7 @@ export class Diagnosis {
   readonly #reported = new Map<string, readonly Problem[]>()
   #publishedRevision = 0
   #isAdvertised = false
-  /** The subjects of the seed warnings that were printed. */
+  /** The subjects of the warnings that were printed. */
   readonly #warned = new Set<string>()
   /** Set while the peer runs. */
   #checks: Checks | undefined
@@ -183,7 +183,7 @@ export class Diagnosis {
     } else {
       checkDescriptors(this.#parts)
       checks?.seeds.check(checkMs)
-      this.#warnOfSeeds()
+      this.#warnWithoutLogger()
       checks?.paths.check(checkMs)
       checks?.standstill.check(checkMs)
       checks?.lag.check(now)
@@ -194,10 +194,11 @@ export class Diagnosis {
     this.#publish()
   }
 
-  /** Without a logger, a wrong seed would be silent. Metrics and the dashboard have it as a problem already. */
-  #warnOfSeeds(): void {
+  /** Prints why the peer can't connect. Metrics and the dashboard already show that as a problem. */
+  #warnWithoutLogger(): void {
     if (!this.#parts.isReal || this.#parts.problems.hasLogger) return
-    const warning = this.#checks?.seeds.warning()
+    const shortage = shortageIn(this.#parts.problems.standing)
+    const warning = shortage ? ({ ...shortage, code: 'ERR_OVERLOAD' } as const) : this.#checks?.seeds.warning()
     if (warning === undefined || this.#warned.has(warning.subject)) return
     this.#warned.add(warning.subject)
     printWarning(warning)

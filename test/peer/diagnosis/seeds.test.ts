@@ -3,7 +3,7 @@ import type { CheckParts } from '../../../lib/peer/diagnosis/parts.js'
 import { SeedCheck } from '../../../lib/peer/diagnosis/seeds.js'
 
 /** The check of the peer `self:1`. */
-function checkOf(addresses: string[], refusals: { obstacle?: string } = {}, standing: object[] = []): SeedCheck {
+function checkOf(addresses: string[], refusals: { obstacle?: string } = {}): SeedCheck {
   const seeds: CheckParts['seeds'] = {
     result: undefined,
     addresses: () => addresses,
@@ -13,7 +13,7 @@ function checkOf(addresses: string[], refusals: { obstacle?: string } = {}, stan
   }
   return new SeedCheck({
     view: { name: 'self:1' },
-    problems: { counts: {}, standing, inform() {}, report() {} },
+    problems: { counts: {}, standing: [], inform() {}, report() {} },
     refusals,
     seeds,
   } as CheckParts)
@@ -42,14 +42,6 @@ t.test('the warning names sixteen addresses, and counts the rest', async (t) => 
   const check = checkOf(Array.from({ length: 18 }, (_, i) => `seed:${i + 1}`))
   check.check(10_000)
   t.match(check.warning()?.detail, /, seed:16 \(no answer\) and 2 more$/)
-})
-
-t.test('the warning names a lack of file descriptors instead of the seeds', async (t) => {
-  const check = checkOf(['seed:1'], {}, [
-    { kind: 'limit', subject: 'file descriptors', cause: 'EMFILE', remedy: 'ulimit' },
-  ])
-  check.check(10_000)
-  t.match(check.warning(), { detail: 'EMFILE', remedy: 'ulimit' })
 })
 
 const obstacle = 'the seed seed:1 refuses this peer (no network key in common)'
