@@ -78,6 +78,21 @@ for (const [namespace, who, manifest] of [
   })
 }
 
+scenario(
+  'an undo replaces the misconfigured pod of a StatefulSet',
+  { namespace: 'wrong-key-stateful', manifest: manifests.statefulSet },
+  async (t, app) => {
+    const old = app.running
+    await app.kubectl(`set env statefulset/my-app NETWORK_KEY=${wrongKey}`)
+    await until(() => app.running.some((container) => !old.includes(container) && container.ageMs > faultMs))
+    const misconfigured = app.running.at(-1)!
+    await app.kubectl('rollout undo statefulset/my-app')
+    await until(() => app.serving.length === 3)
+    t.notOk(misconfigured.wasReady, 'the new pod was never ready')
+    t.equal(old.filter((each) => each.isRunning && !each.lostReadiness).length, 2, 'the other pods stayed ready')
+  },
+)
+
 scenario('a rollout pauses during a DNS outage', { namespace: 'dns-outage' }, async (t, app) => {
   const old = app.running
   await app.dns.stop()
@@ -130,6 +145,16 @@ scenario(
     t.equal(app.client.emptyReads, 0, 'no pod was ready without the data')
   },
 )
+
+scenario('shared data survives a migration to the StatefulSet', { namespace: 'migrate' }, async (t, app) => {
+  const old = app.running
+  await app.apply(manifests.statefulSet)
+  await until(() => app.serving.length === 6)
+  // The sandbox has no garbage collector, which would remove the pods of a deleted Deployment.
+  await app.kubectl('scale deployment/my-app --replicas=0')
+  await until(() => app.running.length === 3)
+  checkReplaced(t, app, old)
+})
 
 /** Deploys the app, runs `operate` while a client writes to it, and checks that no write was lost. */
 function scenario(name: string, options: AppOptions, operate: (t: Test, app: App) => Promise<void>) {
