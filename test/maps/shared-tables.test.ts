@@ -146,3 +146,41 @@ t.test('a map grows and shrinks unseen, while a program iterates it, a newcomer 
   t.strictSame([...values], numbers(15, 20))
   for (const peer of [0, 1, 2]) t.strictSame(new Set(of(peer).values()), new Set(numbers(5, 20)))
 })
+
+for (const [kind, perMs, write] of [
+  ['permanent', 500, (map) => map.set('key', 'hot')],
+  ['expiring', 15, (map, now) => map.set('key', 'hot', now + dayMs)],
+  ['deleted', 15, (map) => [map.set('key', 'hot'), map.delete('key')]],
+] satisfies [string, number, (map: SharedMap, now: number) => unknown][]) {
+  t.test(`${kind} keys that are written ${perMs} times per millisecond lose to a later write`, async (t) => {
+    const { sim, of, read } = await cluster(2)
+    sim.partition([0], [1])
+    for (let ms = 0; ms < 5; ms++) {
+      for (let i = 0; i < perMs; i++) write(of(0), sim.now())
+      await sim.run(1)
+    }
+    of(1).set('key', 'later')
+    await heal(sim)
+    t.strictSame(read(), ['later'])
+  })
+}
+
+t.test('a tie goes to the deletion, then the longer value, then the higher bytes, whoever wrote it', async (t) => {
+  const { sim, of, read } = await cluster(3)
+  sim.skewClock(2, 400 * dayMs)
+  for (const [winner, loser] of [
+    [undefined, 'a'],
+    ['aa', 'b'],
+    ['b', 'a'],
+  ]) {
+    for (const peer of [0, 1]) {
+      of(2).set('key', 'from a fast clock')
+      await sim.run(500)
+      if (winner === undefined) of(peer).delete('key')
+      else of(peer).set('key', winner)
+      of(1 - peer).set('key', loser)
+      await sim.run(500)
+      t.strictSame(read(), [winner])
+    }
+  }
+})
