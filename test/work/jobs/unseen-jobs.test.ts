@@ -1,0 +1,83 @@
+import t from 'tap'
+import { Dispatcher, openQueue } from '../../../lib/work/index.js'
+import { warningsOf } from '../../fixtures/warnings.js'
+import { World } from '../../fixtures/world.js'
+import { forEver } from '../fixtures/simulated.js'
+
+const reads = {
+  progress: (work: Dispatcher, token: string) => work.progress(token),
+  job: (work: Dispatcher, token: string) => work.job(token),
+  jobs: (work: Dispatcher) => work.jobs('it', { state: 'running' }),
+}
+
+/** A job that never finishes, on a worker without seeds. */
+async function setUp() {
+  const world = new World()
+  const queue = await openQueue('memory:')
+  const add = async (...seeds: string[]) => {
+    const peer = await world.settle(world.peer(0, seeds).start().ready())
+    return { peer, work: new Dispatcher(peer, { queue }) }
+  }
+  const worker = await add()
+  worker.work.serve('it', forEver, { durable: true, concurrency: 1 })
+  const token = await world.settle(worker.work.enqueue('it'))
+  await world.run(100)
+  /** The progress warnings that `run` causes within 3 s. */
+  const warnings = async (run: () => Promise<unknown>): Promise<string[]> => {
+    const all = await warningsOf(() => world.settle(run()).then(() => world.run(3_000)))
+    return all.filter((text) => text.includes('progress'))
+  }
+  return { world, add, worker, token, warnings }
+}
+
+for (const [name, read] of Object.entries(reads)) {
+  t.test(`${name}() warns once if the worker is outside the cluster`, async (t) => {
+    const { add, token, warnings } = await setUp()
+    const { work } = await add((await add()).peer.name)
+    t.match(await warnings(() => read(work, token)), [/outside this cluster, or has crashed/])
+    t.strictSame(await warnings(() => read(work, token)), [])
+  })
+
+  t.test(`${name}() warns a script that stops immediately`, async (t) => {
+    const { add, token, warnings } = await setUp()
+    const { peer, work } = await add()
+    t.equal((await warnings(() => read(work, token).then(() => peer.stop()))).length, 1)
+  })
+}
+
+t.test('a worker is warned about the job of a worker outside its cluster', async (t) => {
+  const { add, token, warnings } = await setUp()
+  const { work } = await add()
+  work.serve('it', forEver, { durable: true })
+  t.equal((await warnings(() => work.progress(token))).length, 1)
+})
+
+t.test('a reader that is still joining is not warned', async (t) => {
+  const { add, worker, token, warnings } = await setUp()
+  const { work } = await add(worker.peer.name)
+  t.strictSame(await warnings(async () => t.equal((await work.job(token))?.worker, undefined)), [])
+})
+
+t.test('a worker that joins just after the read causes no warning', async (t) => {
+  const { world, add, worker, token, warnings } = await setUp()
+  const { peer, work } = await add()
+  const connect = () => world.peer(0, [peer.name, worker.peer.name]).start()
+  t.strictSame(await warnings(() => work.progress(token).then(connect)), [])
+})
+
+t.test('a waiting job causes no warning', async (t) => {
+  const { add, warnings } = await setUp()
+  const { work } = await add()
+  t.strictSame(await warnings(async () => work.progress(await work.enqueue('it'))), [])
+})
+
+t.test('a job that waits for a slot causes no warning, on its worker or elsewhere in the cluster', async (t) => {
+  const { world, add, worker, warnings } = await setUp()
+  worker.work.serve('busy', forEver, { durable: true, concurrency: 1 })
+  await world.settle(worker.work.push('busy'))
+  const token = await world.settle(worker.work.enqueue('busy'))
+  await world.run(100)
+  t.strictSame(await warnings(async () => t.equal((await worker.work.job(token))?.state, 'running')), [])
+  const { work } = await add(worker.peer.name)
+  t.strictSame(await warnings(() => work.progress(token)), [])
+})
