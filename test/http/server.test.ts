@@ -1,5 +1,6 @@
 import { connect } from 'node:net'
 import { once } from 'node:events'
+import { spy } from 'sinon'
 import t from 'tap'
 import { systemClock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
@@ -66,14 +67,15 @@ t.test('events can be sent, and followed with those of the answering peer', asyn
 
 t.test('an event can be for present peers only, or last longer', async (t) => {
   const a = await served(t)
+  const say = spy(a, 'say')
   await ask(a, '/events/order:new?newcomers=false', { method: 'POST', json: 1 })
   await ask(a, '/events/order:short?durationMS=0', { method: 'POST', json: 2 })
   await ask(a, '/events/order:long?durationMS=60000&newcomers=true', { method: 'POST', json: 3 })
-  const late = new Telepathine(0, [a.name])
-  t.teardown(() => late.stop())
-  const heard = new Promise((resolve) => late.hear('order:*', resolve))
-  await late.start().ready()
-  t.equal(await heard, 3)
+  t.strictSame(say.args, [
+    ['order:new', 1, { newcomers: false }],
+    ['order:short', 2, { durationMS: 0, newcomers: true }],
+    ['order:long', 3, { durationMS: 60_000, newcomers: true }],
+  ])
 })
 
 t.test('the default format of events is server-sent events', async (t) => {
