@@ -363,3 +363,18 @@ t.test('calls overtake the broadcast of a large value', async (t) => {
   await runUntil(sim, () => reader.getRemote(writer.name, 'large') !== undefined)
   t.ok(calls.length > 30 && Math.max(...calls) < 2_000, `calls took up to ${Math.max(...calls)} ms`)
 })
+
+seeded('a returning peer gets its events before they expire, although its uplink is busy', 5, async (t, seed) => {
+  const sim = await formed(t, { peers: 4, seed, latencyMs: [10, 11] })
+  const reader = sim.peers[3]!
+  let heard = 0
+  reader.hear('order', () => heard++)
+  sim.partition([3])
+  for (const server of sim.peers.slice(0, 3)) for (const _ of range(50)) server.say('order', text(6_000))
+  await sim.run(8_000)
+  sim.heal()
+  sim.network.throttle(3, { sendBytesPerSecond: 125_000, receiveBytesPerSecond: 2e6 })
+  reader.once('peer:start', () => range(100).forEach((i) => reader.set(`k${i}`, text(10_000))))
+  await sim.run(14_000)
+  t.equal(heard, 150)
+})

@@ -156,14 +156,26 @@ long('a map is repaired while a long log of events is being pulled', async (t) =
   await t.resolves(runUntil(sim, () => slow.map('m').size === 1, 15_000))
 })
 
-t.test('at most 64 members lag', async (t) => {
+/** 100 members that are behind at every receipt. `lacksSince` returns the time of the oldest write that they lack. */
+function behindMembers(lacksSince: (now: number) => number) {
   const capabilities = { additions: new Set(['pulls']) }
   const members = range(100).map((i) => ({ name: `${i}`, isLive: true, capabilities, contact: { heldVersion: 1 } }))
   const named = (name: string) => members[Number(name)]
   const memberList = { allPull: true, liveCount: 100, named }
-  const laggards = new Laggards(memberList as never, undefined as never, { isOverrun: () => true } as never)
+  const flow = { isOverrun: () => true, ageAfter: (_: number, now: number) => now - lacksSince(now) }
+  return { members, laggards: new Laggards(memberList as never, undefined as never, flow as never) }
+}
+
+t.test('at most 64 members lag', async (t) => {
+  const { members, laggards } = behindMembers(() => -1_000)
   for (const now of [0, 1_000]) for (const member of members) laggards.reported(member as never, now)
   t.strictSame([...laggards.current(1_000)], members.slice(0, 64))
+})
+
+t.test('a member that catches up between its pauses does not lag', async (t) => {
+  const { members, laggards } = behindMembers((now) => now - 1_500)
+  for (const now of [0, 2_000, 4_000]) laggards.reported(members[0] as never, now)
+  t.equal(laggards.current(4_000).size, 0)
 })
 
 long('relays leave a laggard out too, and no other peer', async (t) => {

@@ -1,0 +1,87 @@
+import t, { type Test } from 'tap'
+import { long, seeded } from '../../fixtures/long.js'
+import { formed, range, runUntil, throttle } from '../fixtures/narrow.js'
+
+const text = (bytes: number): string => 'x'.repeat(bytes)
+const bytesPerMs = 100
+
+/** A peer joins over a slow link while peer 0 rewrites its keys or sends events. `load` is their share of that link. */
+async function joinBusyWriter(t: Test, { seed = 1, keys = 200, bytes = 1_000, load = 0.2, sendsEvents = false }) {
+  const sim = await formed(t, { peers: 2, seed, latencyMs: [18, 22] })
+  const writer = sim.peers[0]!
+  for (const i of range(keys)) writer.set(`k${i}`, text(bytes))
+  await sim.run(1_000)
+  let random = seed
+  writer.every(bytes / bytesPerMs / load, () => {
+    random = (random * 48_271) % 2_147_483_647
+    writer[sendsEvents ? 'say' : 'set'](`k${random % keys}`, [random, text(bytes)])
+  })
+  const peer = sim.add()
+  throttle(sim, [2], bytesPerMs * 1_000)
+  const held = (): number => peer.getRemoteKeys(writer.name).length
+  let result: { missing: number; isComplete: boolean } | undefined
+  void peer.joined().then(() => (result = { missing: keys - held(), isComplete: peer.isComplete }))
+  const joined = (withinMs?: number) => runUntil(sim, () => result !== undefined, withinMs).then(() => result)
+  return { sim, held, joined }
+}
+
+const complete = { missing: 0, isComplete: true }
+
+seeded('a complete join includes the keys that are rewritten during the transfer', 5, async (t, seed) => {
+  const { joined } = await joinBusyWriter(t, { seed })
+  t.strictSame(await joined(), complete)
+})
+
+seeded('a join waits for rewritten values that each take over a second to arrive', 3, async (t, seed) => {
+  const { joined } = await joinBusyWriter(t, { seed, keys: 12, bytes: 150_000, load: 0.3 })
+  t.strictSame(await joined(), complete)
+})
+
+long('a join waits for rewritten keys while their writer is briefly blocked', async (t) => {
+  for (const seed of [1, 2, 3, 4]) {
+    const { sim, held, joined } = await joinBusyWriter(t, { seed, keys: 600, load: 0.4 })
+    await runUntil(sim, () => held() > 480)
+    sim.pause(0, 1_700)
+    t.strictSame(await joined(), complete)
+  }
+})
+
+t.test('a join completes although rewritten keys overload the link', async (t) => {
+  const { joined } = await joinBusyWriter(t, { load: 2 })
+  t.match(await joined(15_000), { isComplete: true })
+})
+
+t.test('an overload of events delays a join only briefly', async (t) => {
+  const { joined } = await joinBusyWriter(t, { load: 2, sendsEvents: true })
+  t.strictSame(await joined(8_000), complete)
+})
+
+seeded('a join keeps waiting while its requests are queued behind local writes', 5, async (t, seed) => {
+  const sim = await formed(t, { peers: 3, seed, latencyMs: [10, 11] })
+  const servers = [...sim.peers]
+  for (const server of servers) for (const i of range(20)) server.set(`k${i}`, text(2_000))
+  await sim.run(1_000)
+  const peer = sim.add()
+  sim.network.throttle(3, { sendBytesPerSecond: 125_000, receiveBytesPerSecond: 2e6 })
+  for (const i of range(100)) peer.set(`k${i}`, text(4_000))
+  let keys: number | undefined
+  void peer.joined().then(() => (keys = servers.flatMap(({ name }) => peer.getRemoteKeys(name)).length))
+  await runUntil(sim, () => keys !== undefined, 16_000)
+  t.equal(keys, 60)
+})
+
+t.test('frequent short-lived clients do not slow down later joins', async (t) => {
+  const sim = await formed(t, { peers: 4 })
+  let serial = 0
+  for (const peer of sim.peers) peer.every(500, () => peer.map('cache').set(`k${serial++ % 20}`, text(10_000)))
+  await sim.run(4_000)
+  const times: number[] = []
+  for (const i of range(8)) {
+    const client = sim.add()
+    throttle(sim, [4 + i], 1e6)
+    times.push(await runUntil(sim, () => client.isComplete))
+    await client.stop()
+    await sim.run(3_000)
+  }
+  t.ok(times.at(-1)! <= 2 * times[0]!, `${times.join(', ')} ms`)
+})
