@@ -1,8 +1,11 @@
 import t from 'tap'
 import { HeardEvents } from '../../../lib/gossip/state/heard-events.js'
 import { identify } from '../../../lib/gossip/identity.js'
+import type { Telepathine } from '../../../lib/index.js'
+import type { Simulation } from '../../../simulation/index.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { nameOf, textOf } from '../fixtures/members.js'
+import { formed } from '../fixtures/narrow.js'
 
 const hourMs = 3_600_000
 const heardBy = (peer: Peer): string[] => peer.reported('event').map(({ value }) => textOf(value))
@@ -74,4 +77,72 @@ t.test('senders whose events have ended are forgotten first', async (t) => {
     [0, 1, 20_000].map((i) => heard.latest(nameOf(i), [1])),
     [7, 0, 3],
   )
+})
+
+/** In each scenario, peer 1 can't receive the events of `send` until they have expired. */
+const outages: Record<string, (sim: Simulation, send: (sender: Telepathine) => Promise<void>) => Promise<void>> = {
+  async 'a sender that started during a pause'(sim, send) {
+    sim.pause(1, 20_000)
+    await send(sim.add())
+  },
+  async 'a sender that restarted behind a partition'(sim, send) {
+    sim.partition([1])
+    sim.crash(2)
+    await send(sim.restart(2))
+  },
+  async 'a new sender whose clock is behind'(sim, send) {
+    sim.partition([1])
+    const sender = sim.add()
+    sim.skewClock(3, -hourMs)
+    await send(sender)
+  },
+  async 'a new sender whose clock is ahead'(sim, send) {
+    sim.partition([1])
+    const sender = sim.add()
+    sim.skewClock(3, hourMs)
+    await send(sender)
+  },
+  async 'a sender that was forgotten'(sim, send) {
+    sim.partition([1])
+    await send(sim.peers[2]!)
+    await sim.run(30_000)
+  },
+  async 'a known sender between stop() and start()'(sim, send) {
+    await sim.peers[1]!.stop()
+    await send(sim.peers[0]!)
+    sim.peers[1]!.start()
+  },
+}
+
+for (const [name, outage] of Object.entries(outages)) {
+  t.test(`a member counts the expired events of ${name}`, async (t) => {
+    const sim = await formed(t, { peers: 3, options: { forgetAfterMS: 30_000 } })
+    let missed = 0
+    sim.peers[1]!.on('events:missed', (_, count) => (missed += count))
+    sim.peers[0]!.say('heard')
+    await sim.run(100)
+    await outage(sim, async (sender) => {
+      await sim.run(8_000)
+      for (const i of [1, 2, 3]) sender.say('lost', i, 1_000)
+      await sim.run(2_000)
+    })
+    sim.heal()
+    await sim.run(20_000)
+    t.equal(missed, 3)
+  })
+}
+
+t.test('events that expired before a peer started are not counted, even if it meets their sender late', async (t) => {
+  const sim = await formed(t, { peers: 2 })
+  sim.peers[0]!.say('old', 1, 1_000)
+  await sim.run(2_000)
+  const late = sim.add()
+  let missed = 0
+  late.on('events:missed', (_, count) => (missed += count))
+  sim.partition([2])
+  await sim.run(8_000)
+  t.ok(late.isFounder)
+  sim.heal()
+  await sim.run(10_000)
+  t.strictSame([late.livePeers().length, missed], [2, 0])
 })
