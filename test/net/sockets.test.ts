@@ -4,6 +4,7 @@ import files from 'node:fs/promises'
 import { createServer as createHttpServer } from 'node:http'
 import { syncBuiltinESMExports } from 'node:module'
 import { connect, createServer, Server, type Socket } from 'node:net'
+import timers from 'node:timers/promises'
 import { stub } from 'sinon'
 import t, { type Test } from 'tap'
 import { seededRandom } from '../../lib/common/pure/random.js'
@@ -370,6 +371,38 @@ t.test('a peer that dials again long after the first time may have lost frames, 
   await connectPlain(t, a.port, encodeHello({ ...peer, serial: 6 }))
   await once(first, 'end')
   t.equal(a.all('linkUp').length, 2)
+})
+
+// Only Linux delivers loopback packets synchronously, so that the close is certain to arrive along with the hello.
+const onLinux = { skip: process.platform !== 'linux' }
+
+t.test('a queued frame is not written to a connection that its dialer has abandoned', onLinux, async (t) => {
+  const a = await openTransport(t, {}, { helloMs: 600_000 })
+  const { server, port } = await listening(t)
+  const peer = { ...hello, name: `127.0.0.1:${port}` }
+  a.transport.sendFrame(peer.name, message('hi'))
+  const [dialed] = (await once(server, 'connection')) as [Socket]
+  t.teardown(() => dialed.destroy())
+  await once(dialed.on('error', nothing), 'data')
+
+  const abandoned = await connectPlain(t, a.port, encodeHello(peer))
+  await once(abandoned.end(), 'close')
+  if (!t.equal(a.transport.traffic.framesOut, 0)) return
+
+  dialed.write(encodeHello({ ...peer, serial: 2 }))
+  t.strictSame(await once(dialed, 'data'), [hi], 'the next connection carries it')
+})
+
+t.test('an accepted connection writes even if the imported setImmediate is a fake', async (t) => {
+  const [a, b] = [await openTransport(t), await openTransport(t)]
+  const fake = stub(timers, 'setImmediate').returns(new Promise(nothing))
+  syncBuiltinESMExports()
+  a.transport.sendFrame(b.name, message('ping'))
+  await b.until('frame')
+  fake.restore()
+  syncBuiltinESMExports()
+  b.transport.sendFrame(a.name, message('pong'))
+  t.has(await a.until('frame'), { text: 'pong' })
 })
 
 t.test('a frame that waited through a stall is not written to a connection that was closed meanwhile', async (t) => {
