@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Dispatcher } from '../../lib/work/index.js'
+import { Dispatcher, type Withdraw } from '../../lib/work/index.js'
 import { Simulation } from '../../simulation/index.js'
 
 async function setUp(peers: number) {
@@ -64,4 +64,87 @@ t.test('a lone worker that has served nothing stops without a timer', async (t) 
   const beganAt = sim.now()
   await work.stop()
   t.equal(sim.now(), beganAt)
+})
+
+type Worker = Awaited<ReturnType<typeof setUp>> & { readonly withdraw: Withdraw }
+type Stop = (worker: Worker) => Promise<unknown>
+
+const grace = 20_000
+
+const stopsAfterWithdrawal: Record<string, Stop> = {
+  'peer.stop({ grace })': ({ peer }) => peer.stop({ grace }),
+  'peer.stop({ grace }) with work.stop()': ({ peer, work }) => Promise.all([peer.stop({ grace }), work.stop()]),
+}
+
+for (const [name, stop] of Object.entries(stopsAfterWithdrawal)) {
+  t.test(`${name} right after a withdrawal loses no calls`, async (t) => {
+    const cluster = await setUp(3)
+    const { sim, work, others } = cluster
+    const [withdraw] = [work, others[0]].map((each) => each.serve('price', () => 'ok'))
+    await sim.run(1_000)
+    const outcomes: Promise<unknown>[] = []
+    for (let n = 0; n < 100; n++) {
+      outcomes.push(others[1].request('price', n, { select: 'round-robin' }).catch(({ code }) => code))
+      if (n === 50) void withdraw().then(() => stop({ ...cluster, withdraw }))
+      await sim.run(3)
+    }
+    await sim.run(5_000)
+    t.strictSame([...new Set(await Promise.all(outcomes))], ['ok'])
+  })
+}
+
+/** Stops a worker with `count` calls in flight, and ends its process as soon as the stop resolves. */
+async function stopDuringCalls(stop: Stop, slowDown: (sim: Simulation) => void, count = 100) {
+  const cluster = await setUp(2)
+  const { sim, peer, work, others } = cluster
+  const page = () => new Promise((resolve) => peer.after(300, () => resolve(Buffer.alloc(30_000))))
+  const withdraw = work.serve('page', page, { concurrency: count })
+  await sim.run(500)
+  const calls = Promise.allSettled(Array.from({ length: count }, () => others[0].request('page')))
+  await sim.run(200)
+  slowDown(sim)
+  const startedAt = sim.now()
+  let tookMs = Infinity
+  void stop({ ...cluster, withdraw }).then(() => {
+    tookMs = sim.now() - startedAt
+    sim.crash(0, { silent: true })
+  })
+  await sim.run(40_000)
+  return { delivered: (await calls).filter(({ status }) => status === 'fulfilled').length, tookMs }
+}
+
+const explicitStops: Record<string, Stop> = {
+  'peer.stop({ grace })': ({ peer }) => peer.stop({ grace }),
+  'work.stop({ grace })': ({ work }) => work.stop({ grace }),
+  'work.stop({ grace }) during a withdrawal': ({ work, withdraw }) => Promise.all([withdraw(), work.stop({ grace })]),
+}
+const slowCallers: Record<string, (sim: Simulation) => void> = {
+  blocked: (sim) => sim.pause(1, 10_000),
+  'low-bandwidth': (sim) => sim.network.throttle(1, { receiveBytesPerSecond: 300_000 }),
+}
+const freeze = (sim: Simulation): void => sim.pause(1, 35_000)
+
+for (const [name, stop] of Object.entries(explicitStops)) {
+  for (const [kind, slowDown] of Object.entries(slowCallers)) {
+    t.test(`${name} delivers all responses to a ${kind} caller`, async (t) => {
+      const { delivered, tookMs } = await stopDuringCalls(stop, slowDown)
+      t.equal(delivered, 100)
+      t.ok(tookMs < 12_000, `${tookMs} ms`)
+    })
+  }
+
+  t.test(`${name} stops waiting for a frozen caller when the grace expires`, async (t) => {
+    const { tookMs } = await stopDuringCalls(stop, freeze, 5)
+    t.ok(tookMs < grace + 3_000, `${tookMs} ms`)
+  })
+}
+
+t.test('a frozen caller uses up neither a default grace, nor an explicit one for a small response', async (t) => {
+  for (const { tookMs } of [
+    await stopDuringCalls(({ work }) => work.stop(), freeze, 5),
+    await stopDuringCalls(({ withdraw }) => withdraw(), freeze, 5),
+    await stopDuringCalls(({ peer }) => peer.stop({ grace }), freeze, 1),
+  ]) {
+    t.ok(tookMs < 6_000, `${tookMs} ms`)
+  }
 })

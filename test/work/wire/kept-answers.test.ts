@@ -1,7 +1,9 @@
 import t from 'tap'
+import { systemClock } from '../../../lib/common/time/clock.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { partsOf } from '../../../lib/work/dispatcher.js'
 import { Dispatcher } from '../../../lib/work/index.js'
+import { KeptAnswers } from '../../../lib/work/wire/kept-answers.js'
 import { silenceMsMax } from '../../../lib/work/wire/silence.js'
 import { Crew } from '../fixtures/crew.js'
 import { forEver } from '../fixtures/simulated.js'
@@ -133,4 +135,16 @@ t.test('a call is not refused as lost ahead of its repeated result', async (t) =
   }
   caller.linkUp(worker.port.name)
   t.equal(await crew.value(call), 'answer')
+})
+
+t.test('responses that exceed the resend limit remain a backlog until the caller confirms them', async (t) => {
+  const probes: ((isAnswered: boolean) => void)[] = []
+  const answers = new KeptAnswers(systemClock, { post: () => undefined, probe: (ended) => probes.push(ended) })
+  const response = new Uint8Array(40_000)
+  do answers.post(response)
+  while (!answers.isEmpty)
+  probes.shift()?.(true)
+  t.ok(answers.hasBacklog, 'only the first response is confirmed')
+  probes.shift()?.(true)
+  t.notOk(answers.hasBacklog)
 })
