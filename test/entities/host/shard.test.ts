@@ -115,7 +115,7 @@ async function hostWithHook(hookMs: number, idleMS = 600_000) {
 for (const layer of ['work', 'entities'] as const) {
   for (const [hookMs, state, warned] of [
     [5_900, 'saved', []],
-    [6_100, 'edited', [/a hook of "doc" was given up/]],
+    [6_100, 'edited', [/a hook of "doc" was abandoned/]],
   ] as const) {
     t.test(`a close hook of ${hookMs} ms after the grace of ${layer}.stop() leaves the state ${state}`, async (t) => {
       const host = await hostWithHook(hookMs)
@@ -132,7 +132,7 @@ for (const layer of ['work', 'entities'] as const) {
 t.test('a hook that is given up causes a warning, also in a plain stop of the peer and without a stop', async (t) => {
   const [stopping, idle] = [await hostWithHook(60_000), await hostWithHook(60_000, 1_000)]
   for (const run of [() => stopping.cluster.until(stopping.peer.stop()), () => idle.cluster.sim.run(32_000)]) {
-    t.match(await warningsOf(run), [/a hook of "doc" was given up/])
+    t.match(await warningsOf(run), [/a hook of "doc" was abandoned/])
   }
 })
 
@@ -146,4 +146,67 @@ t.test('the time for hooks does not prolong the wait for a caller that is cut of
   const beganAt = cluster.sim.now()
   await cluster.until(entities.stop({ grace: 0 }))
   t.ok(cluster.sim.now() - beganAt < 2_000, `${cluster.sim.now() - beganAt} ms`)
+})
+
+for (const layer of ['peer', 'work', 'entities'] as const) {
+  t.test(`${layer}.stop({ grace }) warns only if it abandons a method`, async (t) => {
+    const warning = 'a method of "counter" was abandoned, so its state change is lost; pass a longer grace to stop()'
+    for (const methodMs of [500, 60_000]) {
+      const cluster = await Cluster.of(counter, { peers: 1 })
+      void Promise.allSettled([cluster.at(0).get('tea').add(methodMs)])
+      await cluster.sim.run(10)
+      const warnings = await warningsOf(() => cluster.until(cluster.members[0]![layer].stop({ grace: 1_000 })))
+      t.strictSame(warnings, methodMs < 1_000 ? [] : [warning])
+    }
+  })
+}
+
+t.test('a method that is abandoned after its timeout causes a warning', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1 })
+  await cluster.failure(cluster.at(0).get('tea', { timeout: 100 }).hang())
+  t.match(await warningsOf(() => cluster.sim.run(31_000)), [/a method of "counter" was abandoned.*finish sooner/])
+})
+
+/** The only host of a type with large results and events, and a second peer that only calls. */
+async function hostOfFeeds() {
+  const define = ({ sleep }: Place) =>
+    defineEntity('feed', {
+      state: () => 0,
+      methods: {
+        page: () => sleep(300).then(() => Buffer.alloc(30_000)),
+        publish(feed) {
+          const next = (): void => {
+            if (feed.signal.aborted) return
+            feed.emit(Buffer.alloc(40_000))
+            void sleep(10).then(next)
+          }
+          next()
+        },
+      },
+    })
+  const cluster = await Cluster.of(define, { peers: 1, latencyMs: [20, 20] })
+  cluster.options = { entities: { host: false } }
+  await cluster.until(cluster.add().peer.joined())
+  await cluster.until(cluster.at(1).get('tea').page())
+  return { cluster, sim: cluster.sim, ...cluster.members[0]! }
+}
+
+t.test('work.stop({ grace }) delivers the results of methods to a blocked caller', async (t) => {
+  const { cluster, sim, work } = await hostOfFeeds()
+  const pages = Promise.all(keysOf(100).map((key) => cluster.at(1).get(key).page()))
+  await sim.run(200)
+  sim.pause(1, 10_000)
+  await cluster.until(work.stop({ grace: 20_000 }).then(() => sim.crash(0)))
+  await t.resolves(cluster.until(pages))
+})
+
+t.test('a steady stream of events to a healthy listener does not use up the grace', async (t) => {
+  const { cluster, sim, peer } = await hostOfFeeds()
+  const heard = await cluster.listen(1, 'tea')
+  await cluster.until(cluster.at(1).get('tea').publish())
+  await sim.run(100)
+  t.ok(heard.length > 5)
+  const startedAt = sim.now()
+  await cluster.until(peer.stop({ grace: 5_000 }))
+  t.ok(sim.now() - startedAt < 2_000, `${sim.now() - startedAt} ms`)
 })
