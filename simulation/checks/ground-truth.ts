@@ -18,8 +18,6 @@ export interface SaidEvent {
   readonly atMs: number
   /** End of its lifetime, virtual milliseconds. Until then, peers that missed it can still fetch it. */
   readonly untilMs: number
-  /** Whether it is also for peers that join later. */
-  readonly forNewcomers: boolean
 }
 
 /** Everything that a peer did between one start and the next stop or crash. */
@@ -92,8 +90,8 @@ export class GroundTruth {
   }
 
   /** A peer publishes an event. */
-  said(peer: string, event: string, value: Uint8Array, untilMs: number, forNewcomers = true): void {
-    this.current(peer)?.events.push({ event, hash: fingerprint(value), atMs: this.#nowMs(), untilMs, forNewcomers })
+  said(peer: string, event: string, value: Uint8Array, untilMs: number): void {
+    this.current(peer)?.events.push({ event, hash: fingerprint(value), atMs: this.#nowMs(), untilMs })
   }
 
   /** Record of the latest incarnation of a peer, running or not. */

@@ -1,21 +1,25 @@
 import t from 'tap'
 import { Events } from '../../../simulation/checks/events.js'
+import { Simulation } from '../../../simulation/index.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
 function harness(...said: readonly string[]): CheckHarness {
   const made = new CheckHarness((context) => new Events(context))
   made.meets()
+  made.hears({ kind: 'joined' })
+  made.nowMs = 10
   for (const text of said) made.said('e', text)
   return made
 }
 
-t.test('events in order pass, also with gaps that are reported or expired', async (t) => {
+t.test('events in order pass, also with gaps that are reported', async (t) => {
   const c = harness('1', '2', '3', '4')
   c.said('e', '5', 1_000)
   c.said('e', '6')
   c.hears(c.event('e', '1'))
   c.hears({ kind: 'missed', peer: 'peer1', count: 2 }, c.event('e', '4'))
   c.nowMs = 2_000
+  c.hears({ kind: 'missed', peer: 'peer1', count: 1 })
   c.hears(c.event('e', '6'))
   t.strictSame(c.found, [])
 })
@@ -44,3 +48,98 @@ t.test('a gap that is not reported is a violation', async (t) => {
   c.hears(c.event('e', '1'), c.event('e', '3'))
   t.strictSame(c.found, ['missed events are reported'])
 })
+
+t.test(
+  'an expired event must be counted too, except by an earlier release or after its sender has ended',
+  async (t) => {
+    const found = (change: (c: CheckHarness) => void): string[] => {
+      const c = harness()
+      c.said('e', '1', 1_000)
+      c.said('e', '2')
+      c.nowMs = 2_000
+      change(c)
+      c.hears(c.event('e', '2'))
+      return c.found
+    }
+    t.strictSame(
+      found(() => {}),
+      ['missed events are reported'],
+    )
+    t.strictSame(
+      found((c) => Object.assign(c.observer, { isReleased: true })),
+      [],
+    )
+    t.strictSame(
+      found((c) => c.checker.ended(c.owner, 'crashed')),
+      [],
+    )
+  },
+)
+
+t.test('events from before a restarted observer has joined may be skipped', async (t) => {
+  const c = harness('1')
+  c.observer.epoch++
+  c.checker.began(c.observer, 11)
+  c.meets()
+  c.nowMs = 20
+  c.said('e', '2')
+  c.hears({ kind: 'joined' })
+  c.nowMs = 30
+  c.said('e', '3')
+  c.hears(c.event('e', '3'))
+  t.strictSame(c.found, [])
+})
+
+t.test('equal events with a reported gap pass', async (t) => {
+  const c = harness('1', '1', '1', '2')
+  c.hears({ kind: 'missed', peer: 'peer1', count: 2 }, c.event('e', '1'))
+  c.hears(c.event('e', '2'))
+  t.strictSame(c.found, [])
+})
+
+t.test('forgetting a sender excuses no gap', async (t) => {
+  const c = harness('1', '2', '3', '4')
+  c.hears(c.event('e', '1'), { kind: 'peer:forgotten', peer: 'peer1' })
+  c.meets()
+  c.hears(c.event('e', '2'), { kind: 'peer:forgotten', peer: 'peer1' })
+  t.strictSame(c.found, [])
+  c.meets()
+  c.hears(c.event('e', '4'))
+  t.strictSame(c.found, ['missed events are reported'])
+})
+
+t.test('a burst that exceeded maxEventBytes before a peer started is no violation', async (t) => {
+  const sim = new Simulation({ peers: 1, options: { maxEventBytes: 100_000 } })
+  await sim.run(2_000)
+  for (let i = 0; i < 200; i++) sim.peers[0]!.say('e', `${i}`.padEnd(1_000))
+  await sim.run(1_000)
+  let heard = 0
+  sim.add().hear('e', () => heard++)
+  await sim.run(3_000)
+  t.ok(heard > 0 && heard < 200)
+  t.strictSame(sim.violations, [])
+})
+
+for (const isSilent of [false, true]) {
+  t.test(
+    `losing the only event of a new sender ${isSilent ? 'silently is a' : 'with a report is no'} violation`,
+    async (t) => {
+      const sim = new Simulation({ peers: 2 })
+      const member = sim.peers[1] as unknown as Record<'announce' | 'announceIn', (...args: string[]) => boolean>
+      for (const method of isSilent ? (['announce', 'announceIn'] as const) : []) {
+        const announce = member[method].bind(member)
+        member[method] = (name, ...rest) => name.startsWith('events') || announce(name, ...rest)
+      }
+      await sim.run(3_000)
+      sim.partition([1])
+      sim.add().say('e', 1, 500)
+      await sim.run(2_000)
+      sim.heal()
+      await sim.run(10_000)
+      t.strictSame(
+        sim.violations.map(({ invariant }) => invariant),
+        isSilent ? ['missed events are reported'] : [],
+      )
+    },
+  )
+}
