@@ -5,9 +5,11 @@
 import { happens, pick, seededRandom, shuffle, type Random } from '../../lib/common/pure/random.js'
 import type { Threshold } from '../../lib/common/pure/thresholds.js'
 import { drawCallLimits } from './calls/draw.js'
+import { Gaps } from './gaps.js'
 import { LastingFaults } from './lasting-faults.js'
 import { NarrowLinks } from './narrow-links.js'
 import { defaultLimits, features, type Limits, type Plan, type World } from './plan.js'
+import { mostRunning } from './rewrite.js'
 import { Script, type Size } from './script.js'
 import { smallValues } from './thresholds.js'
 
@@ -17,6 +19,8 @@ const rareEvery = 250
 const lastingShare = 0.4
 /** The share of the usual seeds that end on narrow links, if they have data and a cluster of a fitting size. */
 const narrowShare = 0.3
+/** The share of the usual seeds that end with the rounds of `gaps.ts`, if they have keys or events. */
+const gapsShare = 0.5
 
 export function sizeOf(seed: number): Size {
   return seed % rareEvery === 0 ? 'huge' : seed % rareEvery === rareEvery / 2 ? 'long' : 'usual'
@@ -35,9 +39,17 @@ export function draw(seed: number, size = sizeOf(seed), releases = 0): Plan {
   const narrow = seededRandom(seed).fork('narrow links')
   const last = size === 'usual' && happens(narrow, narrowShare) ? new NarrowLinks({ world, steps }, narrow).write() : []
   steps.push(...last)
+  const gaps = seededRandom(seed).fork('gaps')
+  if (size === 'usual' && happens(gaps, gapsShare)) steps.push(...new Gaps({ world, steps }, releases, gaps).write())
   const maxPeers = Math.max(2 * peers + 4, mostRunning(steps))
   const profiles = world.profiles.map(limitPeers(maxPeers, random))
   return { world: { ...(last.length > 0 ? withRealMarks(world) : world), profiles }, steps }
+}
+
+/** The same plan with certificates, which turn UDP off. Visitors are left out, because each would verify all others. */
+export function withSignedLogs(plan: Plan): Plan {
+  const steps = plan.steps.filter(({ op }) => op !== 'visit')
+  return { world: { ...plan.world, signed: true, udp: false }, steps }
 }
 
 /** With few marks, a writer cannot see how far its readers lag. It then queues too much for any time limit. */
@@ -89,16 +101,4 @@ function drawPeers(size: Size, random: Random): number {
 /** At times leaves room for the live peers only, so that newcomers replace the dead. */
 function limitPeers(maxPeers: number, random: Random): (limits: Limits) => Limits {
   return (limits) => (happens(random, 0.1) ? { ...limits, maxPeers } : limits)
-}
-
-/** The most processes that run at one time. */
-function mostRunning(steps: Plan['steps']): number {
-  const running = new Set<number>()
-  let most = 0
-  for (const step of steps) {
-    if (step.op === 'start') most = Math.max(most, running.add(step.machine).size)
-    else if (step.op === 'visit') most = Math.max(most, running.size + 1)
-    else if (step.op === 'end') running.delete(step.machine)
-  }
-  return most
 }

@@ -70,6 +70,8 @@ type Membership =
       readonly isFounder: boolean | undefined
     }
   | { readonly is: 'stopping' | 'stopped' | 'viewed' | 'inspected' | 'polled'; readonly view: View }
+  /** The peer emitted `start`. */
+  | { readonly is: 'listening' }
   /** A sum of the view, which shows whether that still changes. */
   | { readonly is: 'summed'; readonly sum: number }
   | { readonly is: 'peer:new' | 'peer:start' | 'peer:forgotten'; readonly peer: string }

@@ -3,7 +3,7 @@ import { writeFile } from 'node:fs/promises'
 import { inspect } from 'node:util'
 import { Command, InvalidArgumentError, Option } from 'commander'
 import { releaseIn } from '../release.js'
-import { draw, sizeOf } from './draw.js'
+import { draw, sizeOf, withSignedLogs } from './draw.js'
 import { draw as drawDurable } from './durable/draw.js'
 import { rules as durableRules } from './durable/rules.js'
 import { run as runDurable } from './durable/run.js'
@@ -19,7 +19,7 @@ import type { Plan } from './plan.js'
 import { formatPlan, readPlan } from './plan-file.js'
 import { run } from './run.js'
 import { shrink, withFewerSteps } from './shrink.js'
-import { applySwitches, hasRecentFaults, isEarlyRelease, isOldRelease, switchesFor } from './switches.js'
+import { applySwitches, hasRecentFaults, hasSilentGaps, isEarlyRelease, isOldRelease, switchesFor } from './switches.js'
 import { Tally } from './tally.js'
 
 interface Options {
@@ -29,6 +29,7 @@ interface Options {
   readonly plan?: string
   readonly beside: string[]
   readonly real?: boolean
+  readonly signed?: boolean
   readonly durable?: boolean
   readonly entities?: boolean
   readonly persistence?: boolean
@@ -45,6 +46,14 @@ const command = new Command('npm run search --')
   .option('--plan <file>', 'run a kept plan instead of a seed')
   .option('--beside <folder>', 'built package of an earlier release; can be repeated', collect, [])
   .option('--real', 'run each peer as a process with real sockets')
+  .addOption(
+    new Option('--signed', 'give the peers certificates, so that they sign their logs').conflicts([
+      'real',
+      'durable',
+      'entities',
+      'persistence',
+    ]),
+  )
   .option('--durable', 'search jobs, schedules and locks, on a queue in memory')
   .addOption(new Option('--entities', 'search entities, with a queue in memory and without').conflicts('durable'))
   .addOption(
@@ -64,6 +73,7 @@ const avoidable = switchesFor(
   releases.some(hasRecentFaults),
   releases.some(isOldRelease),
   releases.some(isEarlyRelease),
+  releases.some(hasSilentGaps),
 )
 const active = avoidable.filter((name) => !options.allow.includes(name))
 
@@ -102,7 +112,7 @@ if (subject === 'durable') {
     rules,
     draw: (seed) => draw(seed, isReal ? 'real' : sizeOf(seed), releases.length),
     run: (plan, isTraced) => {
-      const { plan: allowed, unchecked } = applySwitches(plan, active)
+      const { plan: allowed, unchecked } = applySwitches(options.signed === true ? withSignedLogs(plan) : plan, active)
       return run(allowed, { releases, isReal, unchecked, trace: isTraced ? print : undefined })
     },
     shrink,
@@ -175,6 +185,7 @@ function again(seed: number): string {
     options.plan === undefined ? `--seed ${seed}` : `--plan ${options.plan}`,
     ...options.beside.map((folder) => `--beside ${folder}`),
     ...(isReal ? ['--real'] : []),
+    ...(options.signed === true ? ['--signed'] : []),
     ...(subject === undefined ? [] : [`--${subject}`]),
     ...(options.allow.length > 0 ? [`--allow ${allowed}`] : []),
   ].join(' ')

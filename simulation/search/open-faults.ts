@@ -1,4 +1,5 @@
-import { commands, type Switch } from './rewrite.js'
+import { defaultLimits } from './plan.js'
+import { commands, limits, mostRunning, when, type Switch } from './rewrite.js'
 
 /**
  * Faults that the search has found and that are not mended yet. Each has a switch that takes its trigger out of all
@@ -8,9 +9,20 @@ import { commands, type Switch } from './rewrite.js'
 export const openFaults: Readonly<Record<string, Switch>> = {
   /**
    * Without UDP, heartbeats wait behind the broadcasts of an overload. With it some are dropped, which the preset
-   * `local` does not always outlast. Only an overload has commands with a pace.
+   * `local` does not always outlast. Only an overload has a pace without a stride.
    */
   'overload-delays-heartbeats': commands((command, { world }) =>
-    (!world.udp || world.pace === 'local') && 'pace' in command ? undefined : command,
+    (!world.udp || world.pace === 'local') && 'pace' in command && command.pace.stride === undefined
+      ? undefined
+      : command,
+  ),
+  /** A peer that meets an older sender only after its join can't tell which of the lost events predate its start. */
+  'older-sender-is-not-counted': 'olderSender',
+  /** A peer that discovers a log through a joining peer treats events beyond that partial copy as new. */
+  'concurrent-join-hears-old-events': 'concurrentJoin',
+  /** With signed logs, a forgotten peer returns only on direct contact, which is rare unless it is a neighbour. */
+  'signed-peers-return-slowly': when(
+    ({ world, steps }) => world.signed === true && mostRunning(steps) > 5,
+    limits(({ forgetAfterMS }) => ({ forgetAfterMS: Math.max(forgetAfterMS, defaultLimits.forgetAfterMS) })),
   ),
 }

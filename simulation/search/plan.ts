@@ -2,6 +2,7 @@ import type { Threshold } from '../../lib/common/pure/thresholds.js'
 import type { Bandwidth } from '../world/bandwidth.js'
 import type { Conditions } from '../world/conditions.js'
 import type { CallCommand, CallLimits } from './calls/plan.js'
+import type { Rule } from './model/rules.js'
 import type { Payload } from './values.js'
 
 /** One run of the search, as plain JSON. Any step can be left out, and the rest is still a plan. */
@@ -17,6 +18,8 @@ export interface World {
   readonly features: readonly Feature[]
   readonly pace: keyof typeof paces
   readonly udp: boolean
+  /** Whether simulated peers have certificates, and so sign their logs. */
+  readonly signed?: boolean
   readonly latencyMs: readonly [number, number]
   /** Each process takes one of these. */
   readonly profiles: readonly Limits[]
@@ -24,6 +27,8 @@ export interface World {
   readonly calls: CallLimits
   /** Inner thresholds that differ from the real ones. */
   readonly thresholds: Readonly<Partial<Record<Threshold, number>>>
+  /** Rules that peers of earlier releases may break. Set by switches. */
+  readonly excusedInReleases?: readonly Rule[]
 }
 
 export const features = ['keys', 'beliefs', 'events', 'calls', 'maps', 'presence', 'counters'] as const
@@ -165,6 +170,8 @@ interface Writing extends Payload {
 export interface Pace {
   readonly everyMs: number
   readonly keys: number
+  /** The distance from one key to the next; default 1. */
+  readonly stride?: number
 }
 
 export const handlers = ['know', 'hear', 'change', 'join', 'serve', 'peer:start', 'peer:stop'] as const

@@ -172,6 +172,7 @@ export class Program {
   #followPeers(): void {
     const peer = this.#peer
     const { report } = this.#around
+    peer.on('start', () => report({ is: 'listening' }))
     peer.on('peer:new', ({ name }) => report({ is: 'peer:new', peer: name }))
     peer.on('peer:start', (name) => this.#handle('peer:start', { is: 'peer:start', peer: name }))
     peer.on('peer:stop', (name, reason) => this.#handle('peer:stop', { is: 'peer:stop', peer: name, reason }))
@@ -253,7 +254,7 @@ export class Program {
     }
     let isHeld = false
     for (let i = first; i < count && stops === this.#stops; i++) {
-      const numbered = count === 1 ? key : `${key}${i % (pace?.keys ?? count)}`
+      const numbered = count === 1 ? key : `${key}${(i * (pace?.stride ?? 1)) % (pace?.keys ?? count)}`
       let hasRoom: boolean
       try {
         hasRoom = write(numbered)

@@ -8,6 +8,7 @@ import {
   commands,
   commandsIn,
   does,
+  excuseReleases,
   has,
   limits,
   rangeOf,
@@ -43,6 +44,14 @@ const noCallKeys = commands((command) => {
   const { key: _, ...rest } = command
   return rest
 })
+
+/** Bugs of the releases up to 1.7.0. Both are in the receiver. */
+export const silentGaps: Readonly<Record<string, Switch>> = {
+  /** `joined()` resolves without the keys that their writer updated during the copy. */
+  'joined-lacks-rewritten-keys': excuseReleases('joinedHotKeys'),
+  /** A member doesn't count lost events if their sender started, or was forgotten, while the member was away. */
+  'member-misses-events-in-silence': excuseReleases('eventCounted'),
+}
 
 /** Faults of the releases up to 1.5.0. */
 export const recentFaults: Readonly<Record<string, Switch>> = {

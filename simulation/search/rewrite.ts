@@ -44,6 +44,14 @@ export function limits(change: (limits: Limits, plan: Plan) => Partial<Limits>):
   }
 }
 
+/** Lets peers of earlier releases break a rule. The other peers of the cluster must still keep it. */
+export function excuseReleases(rule: Rule): Rewrite {
+  return (plan) => {
+    const excusedInReleases = [...(plan.world.excusedInReleases ?? []), rule]
+    return { ...plan, world: { ...plan.world, excusedInReleases } }
+  }
+}
+
 /** Rewrites only the plans that fit. */
 export function when(fits: (plan: Plan) => boolean, ...rewrites: readonly Rewrite[]): Rewrite {
   return (plan) => (fits(plan) ? rewrites.reduce((result, rewrite) => rewrite(result), plan) : plan)
@@ -82,4 +90,16 @@ export function runningAfter(some: readonly Step[]): StartStep[] {
 export function rangeOf({ world }: Plan, limit: keyof typeof defaultLimits): [least: number, most: number] {
   const values = world.profiles.map((profile) => profile[limit])
   return [Math.min(...values), Math.max(...values)]
+}
+
+/** The most processes that run at one time. */
+export function mostRunning(some: readonly Step[]): number {
+  const running = new Set<number>()
+  let most = 0
+  for (const step of some) {
+    if (step.op === 'start') most = Math.max(most, running.add(step.machine).size)
+    else if (step.op === 'visit') most = Math.max(most, running.size + 1)
+    else if (step.op === 'end') running.delete(step.machine)
+  }
+  return most
 }

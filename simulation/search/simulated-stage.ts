@@ -4,6 +4,7 @@ import { Machine } from '../world/machine.js'
 import { Network } from '../world/network.js'
 import { present, type Release } from '../release.js'
 import { VirtualTime } from '../world/time.js'
+import { certificatesOf } from './certificates.js'
 import { CountedTransport } from './counted-transport.js'
 import type { Fact } from './facts.js'
 import type { NetworkStep, World } from './plan.js'
@@ -89,12 +90,15 @@ export class SimulatedStage implements Stage {
       })
       return true
     }
+    const security = this.#world.signed === true && { tls: certificatesOf(address) }
+    // The `tls` option requires a transport that can renew its connections. Virtual ones already know their peer.
+    if (security) Object.assign(transport, { renew: () => {} })
     this.#programs.set(
       index,
       new Program(setup, {
         release: this.#releases[release ?? -1] ?? present,
         port,
-        options: { address, clock, transport, random: this.#random.fork(`process ${setup.number}`) },
+        options: { address, clock, transport, random: this.#random.fork(`process ${setup.number}`), ...security },
         wall: () => clock.wall(),
         after: (ms, run) => void clock.after(ms, run),
         block: (ms) => {

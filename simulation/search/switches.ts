@@ -2,10 +2,10 @@ import type { Release } from '../release.js'
 import type { Rule } from './model/rules.js'
 import { openFaults } from './open-faults.js'
 import type { Plan } from './plan.js'
-import { earlyFaults, recentFaults, releasedFaults } from './released-faults.js'
+import { earlyFaults, recentFaults, releasedFaults, silentGaps } from './released-faults.js'
 import type { Switch } from './rewrite.js'
 
-const switches = { ...earlyFaults, ...releasedFaults, ...recentFaults, ...openFaults }
+const switches = { ...earlyFaults, ...releasedFaults, ...recentFaults, ...silentGaps, ...openFaults }
 
 /** Whether a release is 1.0.0 or 1.1.0. */
 export function isEarlyRelease({ Telepathine }: Release): boolean {
@@ -27,16 +27,23 @@ export function lacksPulls({ defaultConfig }: Release): boolean {
   return defaultConfig.capabilities?.additions.has('pulls') !== true
 }
 
+/** Whether a release is 1.7.0 or earlier, and so has the `silentGaps`. */
+export function hasSilentGaps({ Telepathine }: Release): boolean {
+  return !('flushShared' in Telepathine.prototype)
+}
+
 /** The names of the faults that a run must avoid. */
 export function switchesFor(
   isBesideRecentFaults: boolean,
   isBesideOldRelease = isBesideRecentFaults,
   isBesideEarlyRelease = isBesideOldRelease,
+  isBesideSilentGaps = isBesideRecentFaults,
 ): string[] {
   return Object.keys({
     ...(isBesideEarlyRelease && earlyFaults),
     ...(isBesideOldRelease && releasedFaults),
     ...(isBesideRecentFaults && recentFaults),
+    ...(isBesideSilentGaps && silentGaps),
     ...openFaults,
   })
 }

@@ -59,15 +59,25 @@ export class Events implements Part {
     const isSameSender = this.#said.get(heard.lastId)?.sender === said.sender
     this.#check('eventOrder', id >= heard.lastId || !isSameSender, () => `${seen} after ${heard.lastId}`)
     this.#check('eventEnds', !isOver(truth, said), () => `${seen}, which ended at ${said.expiresAt}`)
-    if (!said.newcomers && said.at < truth.settledAt && !truth.isSettled(receiver)) {
+    if (said.at < truth.settledAt && !truth.isSettled(receiver)) {
       // a log that arrives after the join counts as one from the other side of a partition
       const isInsider = receiver.joinedAt === Infinity || truth.holders.isInsider(receiver)
       const isDue = truth.isCalm || (isInsider && !receiver.isReleased && !truth.mayBeForgotten(said.sender))
-      if (isDue) this.#check('eventEnds', false, () => `${seen}, which is not for newcomers`)
-      else this.#check.excuse('eventEnds')
+      const rule = this.#hasMetDuringOtherJoin(receiver, peer) ? 'concurrentJoin' : 'eventEnds'
+      if (isDue) this.#check(rule, said.newcomers, () => `${seen}, which is not for newcomers`)
+      else if (!said.newcomers) this.#check.excuse(rule)
     }
     heard.ids.add(id)
     heard.lastId = id
+  }
+
+  /** Whether a receiver may have discovered a sender through a peer that was still joining. */
+  #hasMetDuringOtherJoin(receiver: Process, sender: string): boolean {
+    const metAt = receiver.metAt.get(sender) ?? -Infinity
+    return this.#truth.processes.some(
+      (other) =>
+        other !== receiver && other.startedAt < metAt && Math.min(other.joinedAt, other.goneAt) > receiver.startedAt,
+    )
   }
 
   settled(views: ReadonlyMap<Process, View>): void {

@@ -7,6 +7,9 @@ interface Write extends Timed {
   readonly id: number
   readonly key: string
   readonly bytes: number
+  /** Since when the key has had a value without a TTL, and the size of its largest value since then. */
+  readonly presentSince: number
+  readonly bytesMax: number
   deletedAt: number
 }
 
@@ -48,7 +51,11 @@ export class Keys implements Part {
     const current = this.#keysOf(process)
     entryOf(this.#changedAt, process, () => new Map()).set(key, at)
     if (fact.is === 'set') {
-      const write = { id: fact.id, key, bytes: fact.bytes, at, expiresAt: at + fact.ttlMs, deletedAt: Infinity }
+      const { id, bytes, ttlMs } = fact
+      const before = current.get(key)
+      const presentSince = ttlMs === Infinity ? Math.min(at, before?.presentSince ?? at) : Infinity
+      const bytesMax = Math.max(bytes, before?.bytesMax ?? 0)
+      const write = { id, key, bytes, at, expiresAt: at + ttlMs, presentSince, bytesMax, deletedAt: Infinity }
       this.#writes.set(fact.id, write)
       current.set(key, write)
     } else {
@@ -116,6 +123,20 @@ export class Keys implements Part {
       }
       this.#check('joinedKeys', view.keys.has(owner.name), () => `${observer.label} does not know ${owner.label}`)
       this.#compare('joinedKeys', observer, view, owner, truth.settledAt)
+      if (fact.isComplete) this.#checkHotKeys(observer, view, owner)
+    }
+  }
+
+  /** A key that existed before this round and was only overwritten since must have a value, old or new. */
+  #checkHotKeys(observer: Process, view: View, owner: Process): void {
+    const truth = this.#truth
+    const ids = view.keys.get(owner.name)
+    const isExcused = truth.isExcused('joinedHotKeys', observer)
+    for (const { key, at, presentSince, bytesMax } of this.#keysOf(owner).values()) {
+      if (at < truth.settledAt || presentSince >= truth.settledAt) continue
+      const lacks = (): string => `${observer.label} lacks ${key} of ${owner.label}`
+      if (isExcused || observer.mayLeaveOut(owner, key, bytesMax)) this.#check.excuse('joinedHotKeys')
+      else this.#check('joinedHotKeys', ids?.has(key) === true, lacks)
     }
   }
 

@@ -9,6 +9,7 @@ import { Joining } from './joining.js'
 import { Keys } from './keys.js'
 import { Lasting } from './lasting.js'
 import { Membership } from './membership.js'
+import { MissedEvents } from './missed-events.js'
 import { Presence } from './presence.js'
 import { Registers } from './registers.js'
 import type { Check, Finding, Rule } from './rules.js'
@@ -35,7 +36,7 @@ export class Model {
     this.#calls = new Calls(truth, this.#check)
     this.#catchUp = new CatchUp(truth, this.#check)
     this.#parts = [
-      ...[Membership, Joining, Health, Keys, Events, Presence, Counters, Lasting].map(
+      ...[Membership, Joining, Health, Keys, Events, MissedEvents, Presence, Counters, Lasting].map(
         (Kind) => new Kind(truth, this.#check),
       ),
       this.#calls,

@@ -5,6 +5,7 @@ import { idsPerProcess } from '../values.js'
 import { Holders } from './holders.js'
 import { Process } from './process.js'
 import { Reach } from './reach.js'
+import type { Rule } from './rules.js'
 
 export type { Process }
 
@@ -68,6 +69,11 @@ export class Truth {
   /** The longest time for which a peer may have been cut off in this round. */
   get separatedMs(): number {
     return Math.max(0, this.now - this.#separatedAt)
+  }
+
+  /** Whether a process runs a release that is known to break a rule. */
+  isExcused(rule: Rule, { isReleased }: Process): boolean {
+    return isReleased && this.world.excusedInReleases?.includes(rule) === true
   }
 
   running(): Process[] {

@@ -107,8 +107,8 @@ t.test('the switches for releases spare only the peers of a release from the fau
 
 t.test('narrow links meet overloads and healed partitions, with keys, maps and events', async (t) => {
   const kinds = plans.flatMap(({ steps }) => {
-    if (steps.at(-2)?.op !== 'catchUp') return []
-    const round = steps.slice(steps.slice(0, -1).findLastIndex(({ op }) => op === 'settle'))
+    const before = steps.slice(0, steps.findIndex(({ op }) => op === 'catchUp') + 1)
+    const round = before.slice(before.findLastIndex(({ op }) => op === 'settle'))
     return commandsIn(round).map(
       (command) => `${'pace' in command ? 'overload' : 'partition'} ${'space' in command ? command.space : 'events'}`,
     )

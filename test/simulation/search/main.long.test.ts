@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import t from 'tap'
 import { present, releaseIn } from '../../../simulation/release.js'
 import { formatPlan, readPlan, type KeptPlan } from '../../../simulation/search/plan-file.js'
-import { recentFaults } from '../../../simulation/search/released-faults.js'
-import { hasRecentFaults, lacksPulls } from '../../../simulation/search/switches.js'
+import { recentFaults, silentGaps } from '../../../simulation/search/released-faults.js'
+import { hasRecentFaults, hasSilentGaps, lacksPulls } from '../../../simulation/search/switches.js'
 import { besideReleases, releasedPackage, releases } from '../../fixtures/release.js'
 import { search } from './fixtures/search.js'
 
@@ -36,19 +36,30 @@ for (const { version, commit } of besideReleases) {
   })
 }
 
-for (const name of Object.keys(recentFaults)) {
-  t.test(`the plan ${name} breaks its rule with peers of 1.5.0, unless its switch applies`, async (t) => {
+t.test('fixed seeds break no rule with signed logs', async (t) => {
+  const { code, output } = await search(t, '--signed', '--seed', '1', '--count', '4')
+  t.equal(code, 0, output)
+})
+
+const lastAffected = [
+  ...Object.keys(recentFaults).map((name) => ({ name, version: '1.5.0', commit: '8a3ce06' })),
+  ...Object.keys(silentGaps).map((name) => ({ name, version: '1.7.0', commit: '84d611b' })),
+]
+
+for (const { name, version, commit } of lastAffected) {
+  t.test(`the plan ${name} breaks its rule with peers of ${version}, unless its switch applies`, async (t) => {
     const file = join(t.testdir(), 'plan.json')
     const plan = await writeReleased(name, file)
-    const args = ['--plan', file, '--beside', await releasedPackage('8a3ce06')]
+    const args = ['--plan', file, '--beside', await releasedPackage(commit)]
     t.match(await search(t, ...args, '--allow', name), { code: 1, output: new RegExp(`^violated: .* ${plan.rule} `) })
     t.match(await search(t, ...args), { code: 0 })
   })
 }
 
-t.test('the switches for 1.5.0 hide no fault of a later release', async (t) => {
+t.test('the switches for 1.5.0 and 1.7.0 hide no fault of a later release', async (t) => {
   t.notOk(hasRecentFaults(await releaseIn(await releasedPackage('4c08375'))))
   t.notOk(hasRecentFaults(present))
+  t.notOk(hasSilentGaps(present))
 })
 
 t.test('only releases up to 1.6.0 are excused on low-bandwidth links', async (t) => {

@@ -6,6 +6,11 @@ import { search } from './fixtures/search.js'
 /** How often the fixed seeds must check a rule. Those that are listed count only rare errors, reports and waits. */
 const checksMin = 20
 const rareChecksMin: Partial<Record<Rule, number>> = { crash: 1, rejection: 1, refusal: 5, patience: 5, rejected: 3 }
+/** Few seeds reach these rules, so stored plans do. */
+const plans: Partial<Record<Rule, string>> = {
+  omission: 'fixtures/omissions',
+  concurrentJoin: 'kept/concurrent-join-hears-old-events',
+}
 
 t.test('fixed seeds break no rule, and the report counts what they hit', async (t) => {
   const { code, output } = await search(t, '--seed', '1', '--count', '120')
@@ -13,11 +18,11 @@ t.test('fixed seeds break no rule, and the report counts what they hit', async (
   t.match(output, /^steps: .*\bkill [1-9].*\nfaults: .*\bpeer:forgotten [1-9]/m)
   t.match(output, /^thresholds: .*\bpageBits [1-9].*\nchecks: .*\bkeysAgree [1-9]/m)
   t.match(output, /^120 runs, 0 with findings$/m)
-  // Few seeds let a peer leave out entries, so a stored plan does.
-  const planned = await search(t, '--plan', 'test/simulation/search/fixtures/omissions.json')
-  t.equal(planned.code, 0, planned.output)
   for (const rule of Object.keys(rules) as Rule[]) {
-    const report = rule === 'omission' ? planned.output : output
+    const plan = plans[rule]
+    const planned = plan === undefined ? undefined : await search(t, '--plan', `test/simulation/search/${plan}.json`)
+    if (planned !== undefined) t.equal(planned.code, 0, planned.output)
+    const report = planned?.output ?? output
     // a rule that an open fault switches off must still be reached
     const group = Object.values(openFaults).includes(rule) ? 'excused' : 'checks'
     const count = Number(new RegExp(`^${group}: .*\\b${rule} (\\d+)`, 'm').exec(report)?.[1] ?? 0)

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { thresholds } from '../../../lib/common/pure/thresholds.js'
 import { present, type Release } from '../../../simulation/release.js'
-import { draw } from '../../../simulation/search/draw.js'
+import { draw, withSignedLogs } from '../../../simulation/search/draw.js'
 import type { Fact } from '../../../simulation/search/facts.js'
 import type { Plan } from '../../../simulation/search/plan.js'
 import { run } from '../../../simulation/search/run.js'
@@ -42,6 +42,16 @@ t.test('a plan gives the same facts each time, and leaves the thresholds as they
   t.ok(tally.count('thresholds', 'pageBits') > 0)
   t.equal(tally.count('checks', 'keyOrder'), burst.count)
   t.equal(tally.count('steps', 'weather'), 1)
+})
+
+t.test('a plan with certificates signs its logs, and gives the same facts each time', async (t) => {
+  const signed = withSignedLogs({ ...plan, world: { ...plan.world, thresholds: { signedBatchMax: 16 } } })
+  const [first, second]: [Fact[], Fact[]] = [[], []]
+  const { findings, tally } = await run(signed, { unchecked, trace: (fact) => first.push(fact) })
+  await run(signed, { unchecked, trace: (fact) => second.push(fact) })
+  t.strictSame(findings, [])
+  t.strictSame(second, first)
+  t.ok(tally.count('thresholds', 'signedBatchMax') > 0)
 })
 
 t.test('finds a write that the library drops', async (t) => {

@@ -37,6 +37,7 @@ const steps: Step[] = [
   ...on(0, { op: 'track', name: 'anna', count: 1 }, { op: 'add', amount: 3 }),
   settle,
   ...on(1, { op: 'delete', space: 'maps', key: 'c', count: 1 }),
+  ...on(0, set('keys', 'b')),
   start(4),
   { op: 'ready' },
   ...on(2, set('keys', 'last')),
@@ -119,6 +120,9 @@ const pollsAgain = (compared: Fact) => {
   return [compared, ...again.flatMap(later(15_001))]
 }
 
+/** Process 2 neither meets process 1 nor hears its events. */
+const unmet: Plant = (facts) => facts.filter(({ by, is }) => by !== 2 || (is !== 'peer:new' && is !== 'heard'))
+
 const planted: Record<Rule, Plant[]> = {
   crash: [edit('said', beside({ is: 'error', message: 'no', isOwn: false }))],
   hang: [edit('said', beside({ is: 'held' }))],
@@ -186,6 +190,7 @@ const planted: Record<Rule, Plant[]> = {
       edit('stopping', beside({ is: 'unshared' }))(facts).filter((fact) => fact.by !== 3 || !('space' in fact)),
   ],
   joinedKeys: [views('joined', 5, noKeysOf(0))],
+  joinedHotKeys: [views('joined', 5, noKeysOf(0))],
   joinedShared: [{ maps: new Map() }, { presence: [] }, { counter: 0 }].map((part) => views('joined', 5, () => part)),
   ownKeys: [views('stopped', 3, noKeysOf(2))],
   keyOrder: [edit('saw', later(75), sawKey('a'))],
@@ -203,7 +208,15 @@ const planted: Record<Rule, Plant[]> = {
   eventOnce: [edit('heard', twice)],
   eventOrder: [edit('heard', later(75))],
   eventArrives: [edit('heard', () => [])],
+  eventCounted: [edit('heard', () => [])],
+  olderSender: [unmet],
   eventEnds: [edit('said', (fact) => [{ ...fact, durationMs: 1_000 }])],
+  concurrentJoin: [
+    (facts) =>
+      edit('said', (fact) => [{ ...fact, newcomers: false }])(facts).filter(
+        ({ by, is }) => by !== 2 || is !== 'joined',
+      ),
+  ],
   callOnce: [
     edit('executed', twice),
     edit('answered', (fact) => [{ ...fact, is: 'failed', code: 'ERR_BUSY', maybeExecuted: false }], isOwn),
@@ -252,6 +265,17 @@ t.test('each rule finds the faults that are planted in the facts of that run', a
   for (const [rule, plants] of Object.entries(planted)) {
     plants.forEach((plant, i) => t.ok(broken(plant(right)).includes(rule as Rule), `${rule} ${i + 1}`))
   }
+})
+
+t.test('a rule that is excused in releases still applies to the other peers', async (t) => {
+  const isBlamed = (released: number): boolean => {
+    const model = new Model({ ...world, excusedInReleases: ['joinedHotKeys'] }, true)
+    for (const fact of views('joined', 5, noKeysOf(0))(right)) {
+      model.take(fact.is === 'launched' ? { ...fact, isReleased: fact.by === released } : fact)
+    }
+    return model.findings.some(({ rule }) => rule === 'joinedHotKeys')
+  }
+  t.strictSame([isBlamed(1), isBlamed(5)], [true, false])
 })
 
 t.test('a second fault excuses the rules for a fault that lasts', async (t) => {

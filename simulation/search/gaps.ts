@@ -1,0 +1,106 @@
+import { happens, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
+import { paces, type Command, type Plan, type StartStep, type Step } from './plan.js'
+import { rangeOf, runningAfter, settle } from './rewrite.js'
+
+/** Every peer receives all writes, so larger clusters take too much CPU time. */
+const peersMax = 6
+/** What an entry adds to its value in a log, roughly. */
+const entryBytes = 150
+
+/** Draws final rounds in which a peer could miss keys or events without noticing. */
+export class Gaps {
+  readonly #before: Plan
+  readonly #random: Random
+  readonly #releases: number
+  readonly #slowness: number
+  readonly #steps: Step[] = []
+  #machines: number
+
+  constructor(before: Plan, releases: number, random: Random) {
+    this.#before = before
+    this.#random = random
+    this.#releases = releases
+    this.#slowness = paces[before.world.pace].slowness
+    this.#machines = Math.max(
+      ...before.steps.map((step) =>
+        step.op === 'visit' ? step.first + step.count : step.op === 'start' ? step.machine + 1 : 0,
+      ),
+    )
+  }
+
+  write(): Step[] {
+    const { features } = this.#before.world
+    const { length } = this.#running()
+    if (length === 0 || length > peersMax) return []
+    if (features.includes('keys')) this.#joinDuringRewrites()
+    if (features.includes('events')) this.#publishDuringAbsence()
+    return this.#steps
+  }
+
+  /** Peers join while a writer keeps updating its keys, at a rate that their links can carry. */
+  #joinDuringRewrites(): void {
+    const writer = this.#oneOf(...this.#running())
+    const size = this.#oneOf(200, 1_000)
+    const bytes = Math.min(this.#oneOf(400_000, 1_000_000), rangeOf(this.#before, 'maxStateBytes')[0] / 2)
+    const keys = Math.floor(bytes / (size + entryBytes))
+    const set = { op: 'set', space: 'keys', key: 'hot ', shape: 'bytes', size, heedsDrain: false } as const
+    this.#run(writer, { ...set, count: keys })
+    this.#add(settle)
+    const everyMs = this.#oneOf(1, 1, 4)
+    this.#run(writer, { ...set, count: 3_000, pace: { everyMs, keys, stride: this.#oneOf(keys - 1, 7_919) } })
+    for (let left = this.#oneOf(2, 3); left > 0; left--) {
+      const start = this.#startThrough(this.#oneOf(...this.#running()))
+      const bandwidth = { receiveBytesPerSecond: (this.#oneOf(3, 5) * (size + entryBytes) * 1_000) / everyMs }
+      if (happens(this.#random, 0.8)) this.#add({ op: 'throttle', machines: [start.machine], bandwidth })
+      this.#add({ op: 'wait', ms: this.#oneOf(1, 200) }, start, { op: 'ready' })
+    }
+    this.#add(settle)
+  }
+
+  /** Events expire or are displaced while a member is away. Their sender is known, new, restarted or forgotten. */
+  #publishDuringAbsence(): void {
+    while (this.#running().length < 3) this.#add(this.#startThrough(this.#oneOf(...this.#running())), { op: 'ready' })
+    if (this.#steps.at(-1)?.op === 'ready') this.#add(settle)
+    const [{ machine }, seed, known] = shuffle(this.#random, this.#running()) as [StartStep, StartStep, StartStep]
+    if (happens(this.#random, 0.5)) this.#publish(known)
+    const forgottenMs = Math.min(rangeOf(this.#before, 'forgetAfterMS')[1], 30_000) + 10_000 * this.#slowness
+    const ms = this.#oneOf(3_000, 10_000, forgottenMs)
+    this.#add(this.#oneOf<Step>({ op: 'partition', machines: [machine] }, { op: 'stall', machine, ms }))
+    const kind = this.#oneOf('known', 'new', 'restarted')
+    const sender = kind === 'known' ? known : this.#startThrough(seed, kind === 'new' ? undefined : known.machine)
+    if (kind === 'restarted') this.#add({ op: 'end', machine: known.machine, how: this.#oneOf('kill', 'stop') })
+    if (kind !== 'known') this.#add(sender, { op: 'wait', ms: this.#oneOf(1, 1_500) })
+    for (let left = this.#oneOf(1, 3); left > 0; left--) this.#publish(sender)
+    this.#add({ op: 'wait', ms }, settle)
+  }
+
+  #publish(sender: StartStep): void {
+    const durationMS = this.#oneOf(500, 2_000, 20_000, 3_600_000)
+    const writing = { shape: 'bytes', size: 1_000, count: this.#oneOf(1, 3, 100), heedsDrain: false } as const
+    this.#run(sender, { op: 'say', ...writing, durationMS, newcomers: happens(this.#random, 0.8), buffer: false })
+    this.#add({ op: 'wait', ms: 100 })
+  }
+
+  #startThrough({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machines++): StartStep {
+    const step: StartStep = { op: 'start', machine, seeds: seeds === 'name' ? seeds : [seed], profile, listens }
+    // Always drawn, so that a seed has the same steps with and without releases.
+    const release = this.#random.below(2 * Math.max(1, this.#releases))
+    return release < this.#releases ? { ...step, release } : step
+  }
+
+  #running(): StartStep[] {
+    return runningAfter([...this.#before.steps, ...this.#steps])
+  }
+
+  #run({ machine }: StartStep, command: Command): void {
+    this.#add({ op: 'run', machine, command })
+  }
+
+  #add(...steps: Step[]): void {
+    this.#steps.push(...steps)
+  }
+
+  #oneOf<const T>(...items: T[]): T {
+    return pick(this.#random, items) as T
+  }
+}

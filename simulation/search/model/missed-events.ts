@@ -1,0 +1,89 @@
+import type { Fact, View } from '../facts.js'
+import type { Check, Rule } from './rules.js'
+import { entryOf, type Part, type Process, type Truth } from './truth.js'
+
+/** What one receiver has to account for in this round, of one incarnation of a sender. */
+interface Account {
+  /** The events since the receiver's join that it hasn't heard, each with the rule that covers it. */
+  readonly unheard: Map<number, Rule>
+  missed: number
+}
+
+/** A joined peer hears every later event of a running sender, or counts it in `events:missed`. */
+export class MissedEvents implements Part {
+  readonly #truth: Truth
+  readonly #check: Check
+  /** By receiver, and by name of the sender. */
+  readonly #accounts = new Map<Process, Map<string, Account>>()
+  /** An event from before its sender's `start` event can expire without ever being published. */
+  readonly #listening = new Set<Process>()
+
+  constructor(truth: Truth, check: Check) {
+    this.#truth = truth
+    this.#check = check
+  }
+
+  take(fact: Fact, process: Process): void {
+    switch (fact.is) {
+      case 'listening':
+        return void this.#listening.add(process)
+      case 'joined':
+        return void this.#accounts.set(process, new Map())
+      case 'stopping':
+      case 'killed':
+        this.#listening.delete(process)
+        this.#accounts.delete(process)
+        for (const accounts of this.#accounts.values()) accounts.delete(process.name)
+        return
+      case 'said':
+        return this.#listening.has(process) ? this.#said(fact.id, process) : undefined
+      case 'heard':
+        return void this.#accounts.get(process)?.get(fact.peer)?.unheard.delete(fact.id)
+      case 'missed': {
+        const account = this.#accounts.get(process)?.get(fact.peer)
+        if (account !== undefined) account.missed += fact.count
+        return
+      }
+      default:
+    }
+  }
+
+  settled(views: ReadonlyMap<Process, View>): void {
+    for (const [receiver, accounts] of this.#accounts) {
+      for (const sender of views.keys()) {
+        const account = accounts.get(sender.name)
+        if (account !== undefined) this.#compare(receiver, sender, account)
+      }
+      accounts.clear()
+    }
+  }
+
+  #said(id: number, sender: Process): void {
+    for (const [receiver, accounts] of this.#accounts) {
+      if (receiver === sender) continue
+      const { unheard } = entryOf(accounts, sender.name, () => ({ unheard: new Map(), missed: 0 }))
+      unheard.set(id, this.#ruleFor(receiver, sender))
+    }
+  }
+
+  /** The known issue has its own rule, so that its switch hides nothing else. */
+  #ruleFor(receiver: Process, sender: Process): Rule {
+    if ((receiver.metAt.get(sender.name) ?? -Infinity) > sender.startedAt) return 'eventCounted'
+    // Peers compare their start times in whole milliseconds.
+    if (sender.startedAt < receiver.startedAt + 1) return 'olderSender'
+    // An earlier release doesn't publish its age, so a wrong clock makes it look like an older sender.
+    return sender.isReleased && this.#truth.areClocksWrong ? 'olderSender' : 'eventCounted'
+  }
+
+  #compare(receiver: Process, sender: Process, { unheard, missed }: Account): void {
+    if (this.#truth.isExcused('eventCounted', receiver)) return this.#check.excuse('eventCounted')
+    for (const rule of new Set<Rule>(['eventCounted', ...unheard.values()])) {
+      const ids = [...unheard].flatMap(([id, each]) => (each === rule || each === 'eventCounted' ? id : []))
+      this.#check(
+        rule,
+        ids.length <= missed,
+        () => `${receiver.label} lacks ${ids.length} events of ${sender.label}, first ${ids[0]}; it counted ${missed}`,
+      )
+    }
+  }
+}
