@@ -70,18 +70,21 @@ seeded('a join keeps waiting while its requests are queued behind local writes',
   t.equal(keys, 60)
 })
 
-t.test('frequent short-lived clients do not slow down later joins', async (t) => {
-  const sim = await formed(t, { peers: 4 })
+long('frequent short-lived clients do not slow down later joins', async (t) => {
+  const sim = await formed(t, { peers: 6 })
   let serial = 0
-  for (const peer of sim.peers) peer.every(500, () => peer.map('cache').set(`k${serial++ % 20}`, text(10_000)))
-  await sim.run(4_000)
+  for (const peer of sim.peers) peer.every(500, () => peer.map('cache').set(`k${serial++ % 40}`, text(10_000)))
+  await sim.run(8_000)
   const times: number[] = []
   for (const i of range(8)) {
     const client = sim.add()
-    throttle(sim, [4 + i], 1e6)
-    times.push(await runUntil(sim, () => client.isComplete))
-    await client.stop()
-    await sim.run(3_000)
+    const start = sim.now()
+    sim.network.throttle(6 + i, { receiveBytesPerSecond: 1e6 })
+    void client.joined().then(() => {
+      times.push(sim.now() - start)
+      return client.stop()
+    })
+    await sim.run(4_000)
   }
-  t.ok(times.at(-1)! <= 2 * times[0]!, `${times.join(', ')} ms`)
+  t.ok(times[7]! <= 2 * times[0]!, `${times.join(', ')} ms`)
 })

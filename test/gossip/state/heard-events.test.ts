@@ -82,7 +82,8 @@ t.test('senders whose events have ended are forgotten first', async (t) => {
 /** In each scenario, peer 1 can't receive the events of `send` until they have expired. */
 const outages: Record<string, (sim: Simulation, send: (sender: Telepathine) => Promise<void>) => Promise<void>> = {
   async 'a sender that started during a pause'(sim, send) {
-    sim.pause(1, 20_000)
+    sim.pause(1, 25_000)
+    await sim.run(6_000)
     await send(sim.add())
   },
   async 'a sender that restarted behind a partition'(sim, send) {
