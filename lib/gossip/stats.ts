@@ -4,6 +4,7 @@ import type { GossipConfig } from './config.js'
 import type { ClassTraffic, TrafficClass } from './effect-queue.js'
 import type { Member, MemberState } from './membership/member.js'
 import type { KeySpace } from './state/keyspace.js'
+import { startKey } from './state/start-key.js'
 
 /** Counters and gauges of one peer. */
 export interface GossipStats {
@@ -62,16 +63,17 @@ export function censusOf(known: readonly Member[], own: KeySpace, config: Gossip
     phiMax = Math.max(phiMax, member.contact.detector?.phi(now) ?? 0)
     const { space } = member
     if (space === undefined || space === own) continue
-    others.keys += Math.max(0, space.valueCount - openingLength(member))
+    others.keys += keyCount(space, member, now)
     others.stateBytes += space.valueBytes
     others.eventBytes += space.eventBytes
   }
-  const { valueCount, valueBytes: stateBytes, eventBytes } = own
-  const keys = Math.max(0, valueCount - openingLength(config))
+  const { valueBytes: stateBytes, eventBytes } = own
+  const keys = keyCount(own, config, now)
   return { members, phiMax, own: { keys, stateBytes, eventBytes }, others }
 }
 
-/** Entries at the beginning of a log that are not the user's keys. */
-function openingLength({ capabilities }: { readonly capabilities: Capabilities | undefined }): number {
-  return capabilities === undefined ? 1 : 2
+/** The number of keys in a log, excluding its owner's metadata, capabilities and start time. */
+function keyCount(space: KeySpace, owner: { readonly capabilities: Capabilities | undefined }, now: number): number {
+  const opening = owner.capabilities === undefined ? 1 : 2
+  return Math.max(0, space.valueCount - opening - (space.get(startKey, now) === undefined ? 0 : 1))
 }
