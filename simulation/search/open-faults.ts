@@ -20,6 +20,12 @@ export const openFaults: Readonly<Record<string, Switch>> = {
   'older-sender-is-not-counted': 'olderSender',
   /** A peer that discovers a log through a joining peer treats events beyond that partial copy as new. */
   'concurrent-join-hears-old-events': 'concurrentJoin',
+  /** A join waits for departed peers that are too old for its own `forgetAfterMS`, beyond `forgottenMax` of them. */
+  'departed-peers-stall-a-join': (plan) => {
+    const { forgottenMax: _, ...thresholds } = plan.world.thresholds
+    const isMixed = new Set(plan.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS)).size > 1
+    return isMixed ? { ...plan, world: { ...plan.world, thresholds } } : plan
+  },
   /** With signed logs, a forgotten peer returns only on direct contact, which is rare unless it is a neighbour. */
   'signed-peers-return-slowly': when(
     ({ world, steps }) => world.signed === true && mostRunning(steps) > 5,
