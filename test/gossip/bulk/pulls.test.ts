@@ -364,17 +364,31 @@ t.test('calls overtake the broadcast of a large value', async (t) => {
   t.ok(calls.length > 30 && Math.max(...calls) < 2_000, `calls took up to ${Math.max(...calls)} ms`)
 })
 
-seeded('a returning peer gets its events before they expire, although its uplink is busy', 5, async (t, seed) => {
+/** Peer 3 misses 150 writes in a partition, and uploads 1 MB over a slow uplink as soon as it returns. */
+async function returnWithUpload(t: Test, write: 'say' | 'set', seed = 1) {
   const sim = await formed(t, { peers: 4, seed, latencyMs: [10, 11] })
   const reader = sim.peers[3]!
-  let heard = 0
-  reader.hear('order', () => heard++)
   sim.partition([3])
-  for (const server of sim.peers.slice(0, 3)) for (const _ of range(50)) server.say('order', text(6_000))
+  for (const server of sim.peers.slice(0, 3)) for (const i of range(50)) server[write](`k${i}`, text(6_000))
   await sim.run(8_000)
   sim.heal()
   sim.network.throttle(3, { sendBytesPerSecond: 125_000, receiveBytesPerSecond: 2e6 })
   reader.once('peer:start', () => range(100).forEach((i) => reader.set(`k${i}`, text(10_000))))
+  return { sim, reader }
+}
+
+seeded('a returning peer gets its events before they expire, although its uplink is busy', 5, async (t, seed) => {
+  const { sim, reader } = await returnWithUpload(t, 'say', seed)
+  let heard = 0
+  reader.hear('*', () => heard++)
   await sim.run(14_000)
   t.equal(heard, 150)
+})
+
+long('a peer that lacks only keys still pulls them in windows when its uplink is busy', async (t) => {
+  const { sim, reader } = await returnWithUpload(t, 'set')
+  const arrivals = new Arrivals(t)
+  await runUntil(sim, () => sim.peers.slice(0, 3).every(({ name }) => reader.getRemoteKeys(name).length === 50))
+  const pulled = arrivals.bytes({ self: reader.name, kind: 'part' })
+  t.ok(pulled > 800_000, `${pulled} bytes`)
 })
