@@ -6,6 +6,8 @@ import { entryOf, type Part, type Process, type Truth } from './truth.js'
 /** What an entry counts towards `maxStateBytes` beside key and value; and a deletion in a map, at most. */
 const entryBytes = 100
 const deletionBytes = 500
+/** A signed entry also stores its proof: a head with an Ed25519 signature, and up to eight hashes. */
+const proofBytes = 250
 /** How much smaller than the limit the key or value of a shared entry may have to be. */
 const sharedHeadBytes = 310
 
@@ -53,18 +55,19 @@ export class Health implements Part {
     }
     // Early releases count shared entries towards the limit of their writer.
     const isMixed = this.#truth.processes.some(({ isEarlyRelease }) => isEarlyRelease)
+    const overhead = entryBytes + (this.#truth.world.signed === true ? proofBytes : 0)
     switch (fact.is) {
       case 'set':
         if (fact.space === 'maps') this.#sharedBytes += entryBytes + fact.key.length + fact.bytes
         if (fact.space === 'maps' && !isMixed) return
-        return count(account, fact.space + fact.key, entryBytes + fact.key.length + fact.bytes)
+        return count(account, fact.space + fact.key, overhead + fact.key.length + fact.bytes)
       case 'deleted':
         return count(account, fact.space + fact.key, fact.space === 'keys' || !isMixed ? 0 : deletionBytes)
       case 'said':
         return void (account.eventBytes += entryBytes + fact.bytes)
       case 'tracked':
       case 'untracked':
-        return count(account, String(fact.id), fact.is === 'tracked' ? 2 * entryBytes : 0)
+        return count(account, String(fact.id), fact.is === 'tracked' ? entryBytes + overhead : 0)
       case 'refused':
         return this.#check(
           'refusal',
