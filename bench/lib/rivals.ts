@@ -27,21 +27,21 @@ export const rivals = {
   moleculerTcp: {
     title: 'Moleculer TCP',
     packages: ['moleculer'],
-    how: 'each node gets the addresses of all, without UDP discovery',
+    how: 'every node is given all addresses, and UDP discovery is off',
   },
   moleculerNats: { title: 'Moleculer NATS', packages: ['moleculer', 'nats'], program: natsServer },
   nats: { title: 'NATS', packages: ['@nats-io/transport-node'], program: natsServer, how: 'core NATS, one server' },
   redis: {
-    title: 'Redis',
+    title: 'Redis (no persistence)',
     packages: ['ioredis'],
     program: redisServer,
-    how: 'one server that writes nothing to disk; ioredis with automatic pipelining, except for one command at a time',
+    how: 'one server; ioredis uses automatic pipelining, except at concurrency 1',
   },
   redisOnDisk: {
-    title: 'Redis on disk',
+    title: 'Redis (fsync always)',
     packages: ['ioredis'],
     program: redisServer,
-    how: '`appendfsync always`: each write is on disk before it counts',
+    how: '`appendfsync always`, so every write is on disk before it is acknowledged',
   },
   redisAof: {
     title: 'Redis with AOF',
@@ -53,57 +53,57 @@ export const rivals = {
     title: 'Redis adapter',
     packages: ['@socket.io/redis-adapter', 'redis'],
     program: redisServer,
-    how: 'for Socket.IO; one server that writes nothing to disk; clients without a time limit for commands',
+    how: 'for Socket.IO; one server without persistence; no command timeout',
   },
   bullmq: {
     title: 'BullMQ',
     packages: ['bullmq', 'ioredis'],
     program: redisServer,
-    how: 'on a Redis that writes nothing to disk',
+    how: 'Redis without persistence',
   },
   bullmqPostgres: {
     title: 'BullMQ on PostgreSQL',
     packages: ['bullmq', 'pg'],
-    how: 'a concurrency of 256, and 25 connections a process',
+    how: 'concurrency 256, with 25 connections per process',
   },
   pgBoss: {
     title: 'pg-boss',
     packages: ['pg-boss'],
-    how: 'with `LISTEN`; two workers that take batches of 256 without a pause, and 25 connections a process',
+    how: 'with `LISTEN`; two workers that continuously fetch batches of 256, with 25 connections per process',
   },
   graphile: {
     title: 'Graphile Worker',
     packages: ['graphile-worker'],
-    how: 'the settings of its page on performance: 24 jobs at a time, a local queue of 500, and batched completions',
+    how: 'configured as in its performance guide: concurrency 24, a local queue of 500, and batched completions',
   },
   keyvPostgres: {
     title: '@keyv/postgres',
     packages: ['@keyv/postgres', 'keyv'],
-    how: 'its default of 10 connections a process',
+    how: 'the default of 10 connections per process',
   },
   pgSessions: {
     title: 'connect-pg-simple',
     packages: ['connect-pg-simple'],
-    how: 'its defaults',
+    how: 'default settings',
   },
   pgSessionsUntouched: {
-    title: 'connect-pg-simple, `disableTouch`',
+    title: 'connect-pg-simple (`disableTouch`)',
     packages: ['connect-pg-simple'],
-    how: 'a request that only reads does not renew its session',
+    how: 'read-only requests do not renew the session',
   },
-  ws: { title: 'ws', packages: ['ws'], how: 'no rival, but a small package that many servers load' },
+  ws: { title: 'ws', packages: ['ws'], how: 'a reference point: a small package that many servers load' },
   tcp: {
-    title: 'bare TCP',
+    title: 'Raw TCP',
     packages: [],
-    how: 'one connection of `node:net`; no rival, but the most that the link allows',
+    how: 'a single `node:net` connection, which shows the capacity of the link',
   },
   serf: {
-    title: 'serf',
+    title: 'Serf',
     packages: [],
     program: { name: 'serf', version: 'version', from: 'serf' },
     how:
-      'profile `lan`, its default (with `local` some that join together miss each other for 15 s); a program, ' +
-      "spoken to over its RPC. Debian's package 0.9.4 reports its version as 0.8.2-dev",
+      'the default `lan` profile (with `local`, agents that join together can miss each other for 15 s), ' +
+      "controlled over RPC. Debian's 0.9.4 package reports its version as 0.8.2-dev",
   },
 } as const satisfies Record<string, Rival>
 

@@ -38,7 +38,7 @@ export function writeComparison(figure: Figure): string {
   if (stands === undefined) return ''
   const times = Number.isFinite(stands.times) ? `, ${writeNumber(stands.times)}×` : ''
   const better = `${stands.isAhead ? 'telepathine' : stands.rival}${times}`
-  return { ahead: better, level: `level (${better})`, behind: `**${better}**` }[stands.result]
+  return { ahead: better, level: `tie (${better})`, behind: `**${better}**` }[stands.result]
 }
 
 function writeTarget(figure: Figure): string {
@@ -47,7 +47,7 @@ function writeTarget(figure: Figure): string {
 }
 
 /** Formats a sample as median (min–max). */
-export function writeSample(measured: Sample | undefined): string {
+function writeSample(measured: Sample | undefined): string {
   if (measured === undefined) return ''
   const { median, min, max, count } = measured
   return count === 1 ? writeNumber(median) : `${writeNumber(median)} (${writeNumber(min)}–${writeNumber(max)})`

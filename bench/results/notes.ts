@@ -1,231 +1,291 @@
-/** The sentences of bench/RESULTS.md about its rows. */
+/** The sections of bench/RESULTS.md, and the notes under their tables. */
+
+/** Section headings, in page order. */
+export const topics = {
+  latency: 'Write propagation latency',
+  sync: 'Initial sync and catch-up time',
+  detection: 'Failure detection time',
+  usage: 'CPU and memory usage',
+  messaging: 'Event and RPC throughput',
+  jobs: 'Job throughput and latency',
+  stores: 'Store throughput',
+  sessions: 'Session throughput',
+  locks: 'Lock throughput',
+}
 
 export interface Note {
-  /** The name for several rows that share a sentence. */
-  readonly group?: string
-  /** What the two sides do differently, and which side that favours. */
-  readonly differs: string
-  /** What a loss buys. The page shows it only if the row is lost, which any row can be. */
-  readonly buys: string
+  readonly topic: keyof typeof topics
+  /** Rows of one topic that have the same title share a paragraph. */
+  readonly title: string
+  /** What the two systems do differently, and which one that favors. */
+  readonly setup: string
+  /** What users get in return for a loss. It is shown only if telepathine loses, which can happen in any row. */
+  readonly tradeOff: string
 }
 
 export const events: Note = {
-  differs:
-    'Both peers keep each event, to repair losses. NATS keeps none, and passes each through its server, a third ' +
-    'process on the same cores. Both sides send a burst, with many events in each write.',
-  buys: 'The difference buys the repair of lost events, and recent events for a process that joins later.',
+  topic: 'messaging',
+  title: 'Events',
+  setup:
+    'Both telepathine peers retain every event so that they can retransmit it. NATS retains nothing, and routes ' +
+    'events through its server, a third process on the same cores. Both send a burst, with many events per socket ' +
+    'write.',
+  tradeOff: 'Telepathine retransmits lost events and replays recent ones to joining peers.',
 }
 
 export const sets: Note = {
-  group: 'sets that reach 8 peers',
-  differs:
-    'Each peer stores the key. Moleculer broadcasts an event and keeps nothing. Both have 8 members in 4 ' +
-    'processes. A sample is the median of six values, so it leaves out the very first, for which Moleculer ' +
-    'opens connections.',
-  buys:
-    'The difference buys almost nothing. Storing the value takes about 25 µs of the 730 µs of CPU time at each ' +
-    'receiver, in a profile of release 1.6.0. The rest is about 200 functions that run too rarely to be optimized.',
+  topic: 'latency',
+  title: 'Compared with Moleculer',
+  setup:
+    'Every telepathine peer stores the key, whereas Moleculer broadcasts an event and stores nothing. Both run 8 ' +
+    'members in 4 processes, and the warm-up is 2,000 writes. Each sample is the median of six writes, so it ' +
+    'excludes the very first one, for which Moleculer has to open connections.',
+  tradeOff:
+    "The extra latency is almost all overhead. Storing the value accounts for only a few percent of a receiver's " +
+    'CPU time, and the rest is spread over code that runs too rarely for V8 to optimize it.',
 }
 
 export const gossip: Note = {
-  differs:
-    'We send a change at once. Serf sends a user event with its next gossip, every 200 ms by default, so this ' +
-    "row compares two designs and not the speed of code. Serf's time includes its RPC to and from the agents. " +
-    'Neither side is warmed up.',
-  buys: 'The difference buys a value that each peer can read later; serf only delivers an event.',
+  topic: 'latency',
+  title: 'Compared with Serf',
+  setup:
+    'Telepathine broadcasts a write immediately, whereas Serf sends a user event in its next gossip round, every ' +
+    "200 ms by default. This row therefore compares two designs rather than the speed of their code. Serf's time " +
+    'includes the RPC to and from its agents. Neither system is warmed up.',
+  tradeOff: 'Every peer stores the value and can read it later. Serf only delivers an event.',
 }
 
 export const map: Note = {
-  differs:
-    'Each peer stores and merges the entry. Redis gets `HSET` and `PUBLISH`, and its clients keep nothing. All ' +
-    '60 processes share the cores and get fewer than 100 values, so the row adds up CPU time in cold code, ' +
-    'which hurts us more. The same processes serve both sides, so the heartbeats of our peers also burden ' +
-    'Redis.',
-  buys:
-    'The difference buys almost nothing. Each process keeps a copy of the map, but storing an entry takes about ' +
-    '25 µs. As for a set, the rest is functions that run too rarely to be optimized.',
+  topic: 'latency',
+  title: 'Shared maps',
+  setup:
+    'Every peer stores and merges the entry. The Redis writer sends `HSET` and `PUBLISH`, and the subscribers store ' +
+    'nothing. All 60 processes share the cores and receive fewer than 100 values, so this row mostly measures their ' +
+    'combined CPU time in unoptimized code, which hurts telepathine more. Both systems run in the same processes, ' +
+    "so telepathine's heartbeats also slow down the Redis clients.",
+  tradeOff:
+    'The extra latency is almost all overhead from unoptimized code. Each process keeps a copy of the map, but ' +
+    'storing an entry takes only about 25 µs.',
 }
 
-export const newcomer: Note = {
-  differs:
-    'Our peer decodes a value only when it is read, and this row reads none, which favours us. The client of ' +
-    'Redis decodes all values of one `HGETALL`. In `bench/join.ts listening`, both decode all. Our time ' +
-    'includes joining the cluster.',
-  buys: 'The difference buys a copy that stays current; the result of `HGETALL` is a snapshot.',
+export const initialSync: Note = {
+  topic: 'sync',
+  title: 'Initial sync',
+  setup:
+    'A peer decodes values lazily and this benchmark reads none, which favors telepathine, because the Redis client ' +
+    'decodes the whole `HGETALL` response. To make both decode everything, run `bench/join.ts listening`. ' +
+    "Telepathine's time includes joining the cluster.",
+  tradeOff: "The peer's copy stays up to date, whereas `HGETALL` returns a snapshot.",
 }
 
-export const narrow: Note = {
-  differs:
-    'This row has no loopback: `tc` limits a link between two network namespaces, with a queue of 50 ms and no ' +
-    'further delay. Both sides use CUBIC. Five peers in one process write 5,000 values of 1,000 bytes while the ' +
-    'link is cut. Our time begins when the link returns, so it includes finding the writers again. The stream has ' +
-    'the same keys and values, and begins at once. The row needs root.',
-  buys: 'The difference buys a peer that notices the return by itself, and finds out which keys it lacks.',
+export const catchUp: Note = {
+  topic: 'sync',
+  title: 'Catch-up',
+  setup:
+    'Instead of loopback, this benchmark uses two network namespaces, so it requires root. The link between them is ' +
+    'throttled with `tc`, with a 50 ms queue and no added delay, and both transfers use CUBIC. Five peers in one ' +
+    'process write 5,000 values of 1,000 bytes while the link is down. Timing starts when the link comes back, so ' +
+    "telepathine's time includes reconnecting to the writers. The TCP stream carries the same keys and values, and " +
+    'starts immediately.',
+  tradeOff: 'Unlike a raw stream, the peer has to detect that the link is back and work out which keys it is missing.',
 }
 
 export const memory: Note = {
-  differs:
-    'Every peer needs this memory. Redis needs it once, in its server. Ours is the growth of the process that ' +
-    'owns the keys, after a forced garbage collection, which favours us.',
-  buys: 'The difference buys a version for each key, by which peers find and repair what another has missed.',
+  topic: 'usage',
+  title: 'Memory per key',
+  setup:
+    "Every peer uses this much memory, whereas Redis uses it only once, on the server. Telepathine's figure is the " +
+    'growth of the process that owns the keys, measured after a forced garbage collection, which favors ' +
+    'telepathine.',
+  tradeOff: 'Each key carries a version, which peers use to find and resend missed updates.',
 }
 
 export const counter: Note = {
-  differs:
-    'Each of 100,000 counters has one writer. Every peer needs this memory, and more for each further writer. Redis ' +
-    'needs it once, in its server. Ours is the growth of heap and buffers after a forced garbage collection, with ' +
-    'the code that was compiled meanwhile. That of Redis is its `used_memory` after one `INCR` for each counter.',
-  buys:
-    'A part of the difference buys a share for each writer, so that each process adds and reads without a round ' +
-    'trip, even in a partition. The rest pays for the objects of JavaScript.',
+  topic: 'usage',
+  title: 'Memory per counter',
+  setup:
+    'The benchmark creates 100,000 counters with one writer each. Every peer uses this much memory, plus more per ' +
+    "additional writer, whereas Redis uses it only once. Telepathine's figure is the growth of the heap and buffers " +
+    "after a forced garbage collection, including newly compiled code. Redis's figure is `used_memory` after one " +
+    '`INCR` per counter.',
+  tradeOff:
+    'A counter keeps a subtotal per writer, so any process can increment and read it without a round trip, even ' +
+    'during a network partition. The rest is JavaScript object overhead.',
 }
 
 export const calls: Note = {
-  group: 'calls',
-  differs:
-    'Both call the worker directly over TCP, and store nothing. We send the calls of one turn of the event loop ' +
-    'in one write, and Moleculer writes each alone. That helps us only with many calls at a time.',
-  buys: 'The difference buys calls that can be cancelled, and a limit on the calls that a worker runs at once.',
+  topic: 'messaging',
+  title: 'RPC',
+  setup:
+    'Both libraries call the worker directly over TCP and store nothing. Telepathine batches the calls from one ' +
+    'event loop iteration into a single socket write, whereas Moleculer writes each call separately. Batching only ' +
+    'helps at high concurrency.',
+  tradeOff: 'Calls can be canceled, and workers can limit their concurrency.',
 }
 
-export const folder: Note = {
-  differs:
-    "Ours syncs each commit to disk, and serves one machine. BullMQ's Redis writes no disk, and serves many. " +
-    'Both keep the outcomes. Our jobs of one turn share a commit. BullMQ gets an `add` and a ' +
-    '`waitUntilFinished` for each job, not `addBulk`.',
-  buys: 'The difference buys jobs that survive a power failure.',
+export const directory: Note = {
+  topic: 'jobs',
+  title: 'Local directory',
+  setup:
+    "Telepathine syncs every commit to disk and is limited to one machine. BullMQ's Redis has persistence turned " +
+    'off and can serve many machines. Both store job results and wait for them. Telepathine commits the jobs from ' +
+    'one event loop iteration together, whereas BullMQ is called with `add` and `waitUntilFinished` per job, not ' +
+    'with `addBulk`.',
+  tradeOff: 'Jobs survive a power failure.',
 }
 
 export const jobRates: Note = {
-  group: 'jobs on PostgreSQL, many at a time',
-  differs:
-    'Both use one PostgreSQL that syncs each commit. We store the calls of one turn in one commit. Graphile ' +
-    'Worker commits each `addJob` alone, and has no option to batch them. So the first row measures automatic ' +
-    'batching, and the second, with `addJobs`, compares like with like. Handlers are empty: we run up to 256 at ' +
-    'a time, and Graphile Worker runs 24 from a local queue of 500. The clock stops when the last handler ' +
-    'begins.',
-  buys:
-    'A part of the difference buys a stored outcome of each job, where Graphile Worker deletes a finished job. ' +
-    "The rest pays for the queue's thread, and for using one working connection in each process.",
+  topic: 'jobs',
+  title: 'PostgreSQL throughput',
+  setup:
+    'Both use the same PostgreSQL server, which syncs every commit. Telepathine commits the jobs from one event ' +
+    'loop iteration together, whereas Graphile Worker commits each `addJob` separately and has no option to batch ' +
+    'them. The row with single enqueues therefore measures automatic batching, and the row with batches, which uses ' +
+    '`addJobs`, is the like-for-like comparison. Handlers are empty. Telepathine runs up to 256 concurrently, and ' +
+    'Graphile Worker runs 24 from a local queue of 500. Timing stops when the last handler starts.',
+  tradeOff:
+    "Telepathine stores every job's result, whereas Graphile Worker deletes finished jobs. The rest of the gap " +
+    "comes from the queue's worker thread, and from sending each process's queries over a single connection.",
 }
 
 export const jobDelay: Note = {
-  differs:
-    'Both use one PostgreSQL that syncs each commit, and have an idle worker in a second process. Each has run ' +
-    '500 jobs before. BullMQ wakes its worker by `NOTIFY`, and we send a message between the peers.',
-  buys:
-    "The difference mostly buys nothing. A part pays for the queue's thread, which keeps a job's lease while " +
-    'its handler blocks the event loop.',
+  topic: 'jobs',
+  title: 'PostgreSQL latency',
+  setup:
+    'Both use the same PostgreSQL server, which syncs every commit, and an idle worker in a second process. Each is ' +
+    'warmed up with 500 jobs. BullMQ wakes its worker with `NOTIFY`, and telepathine with a peer-to-peer message.',
+  tradeOff:
+    "The extra latency is mostly overhead. Some of it comes from the queue's worker thread, which renews a job's " +
+    'lease even while its handler blocks the event loop.',
 }
 
 export const keyv: Note = {
-  group: 'Keyv on PostgreSQL',
-  differs:
-    'Both stand under Keyv, on one PostgreSQL that syncs each commit, and neither has a cache. Our operations ' +
-    'of one turn share a statement. @keyv/postgres runs one for each; its `getMany` and `setMany` would batch ' +
-    'them too.',
-  buys:
-    "The difference buys nothing for a get or a set. Each passes through the queue's thread, which exists for " +
-    'locks and jobs, and through code for batches.',
+  topic: 'stores',
+  title: 'Keyv on PostgreSQL',
+  setup:
+    'Both adapters run behind Keyv without a cache, on the same PostgreSQL server, which syncs every commit. ' +
+    'Telepathine combines the operations from one event loop iteration into one SQL statement. @keyv/postgres runs ' +
+    'one statement per operation, although you can batch them yourself with `getMany` and `setMany`.',
+  tradeOff:
+    "The gap is pure overhead: every operation passes through the batching code and the queue's worker thread, " +
+    'which is there for locks and jobs.',
 }
 
 export const redisStore: Note = {
-  group: 'a store on PostgreSQL, beside Redis',
-  differs:
-    'Our store is on PostgreSQL, without Keyv, and syncs each commit. Redis answers from memory. "Redis on ' +
-    'disk" syncs each write too, and plain Redis none. With 64 at a time, both sides batch automatically.',
-  buys: 'The difference buys nothing, except that an application with PostgreSQL needs no second server.',
+  topic: 'stores',
+  title: 'Compared with Redis',
+  setup:
+    "Telepathine's store is used directly, without Keyv, on a PostgreSQL server that syncs every commit. Redis " +
+    'serves reads from memory, and either syncs every write or has persistence turned off, as labeled. At ' +
+    'concurrency 64, both batch automatically.',
+  tradeOff: "An application that already uses PostgreSQL doesn't need a second server.",
 }
 
 export const sessionRead: Note = {
-  group: 'Express requests that read a session',
-  differs:
-    'An HTTP client asks an Express server with express-session, one request at a time, for 200 sessions in ' +
-    'turn. Both use one PostgreSQL that syncs each commit. By default, connect-pg-simple writes a renewal for ' +
-    'each request; with `disableTouch`, it writes none. We renew these sessions at most once a minute, so no ' +
-    'renewal falls into the rounds. That favours us: a visitor who pauses for longer costs us ' +
-    'a write too.',
-  buys: "The difference buys nothing in these requests: our read takes a longer way, through the queue's thread.",
+  topic: 'sessions',
+  title: 'Reads',
+  setup:
+    'An HTTP client sends one request at a time to an Express server with express-session, cycling through 200 ' +
+    'sessions. Both stores use the same PostgreSQL server, which syncs every commit. By default, connect-pg-simple ' +
+    'renews the session with a write on every request, and with `disableTouch` it never does. Telepathine renews ' +
+    'these sessions at most once a minute, so no renewal happens during the measurement. That favors telepathine, ' +
+    'because a visitor who pauses for longer would cause a write too.',
+  tradeOff: "The gap is pure overhead: every read passes through the queue's worker thread.",
 }
 
 export const sessionWrite: Note = {
-  differs:
-    'The setup is that of the request that reads. We write a session only if it still exists. The rival writes ' +
-    'it unconditionally.',
-  buys:
-    'A part of the difference buys a logout that holds: an earlier request cannot bring the session back by ' +
-    "saving it. The rest is the way through the queue's thread, and buys nothing here.",
+  topic: 'sessions',
+  title: 'Writes',
+  setup:
+    'The setup is the same as for reads. Telepathine saves a session only if it still exists, whereas ' +
+    'connect-pg-simple saves it unconditionally.',
+  tradeOff:
+    "The conditional write makes logout reliable, because a request that is still in flight can't restore the " +
+    "session by saving it. The rest of the gap is overhead from the queue's worker thread.",
 }
 
 export const locks: Note = {
-  group: 'locks',
-  differs:
-    'Ours uses a folder, syncs each request and each release to disk, and grants the lock in order. Clients of ' +
-    'Redis try `SET NX` every 2 ms, in no order. So a client can take its lock again at once, while ours passes ' +
-    'to another process, which favours Redis. "Redis on disk" syncs each write too; plain Redis forgets its ' +
-    'locks in a restart.',
-  buys: 'The difference buys waiters that are served in order, and a fencing token for each holder.',
+  topic: 'locks',
+  title: 'Locks',
+  setup:
+    'Telepathine uses a local directory, syncs every lock request and release to disk, and grants the lock in ' +
+    'request order. The Redis clients poll with `SET NX` every 2 ms, in no particular order. That favors Redis, ' +
+    'because a client can reacquire the lock immediately, whereas telepathine hands it to another process. Without ' +
+    'persistence, Redis loses its locks when it restarts.',
+  tradeOff: 'Waiters are served in order, and every holder gets a fencing token.',
 }
 
 export const socketio: Note = {
-  differs:
-    'Our servers send to each other. Those of the rival send through Redis, one more process on the same cores. ' +
-    "The sender emits 20 packets in each turn. Each server has one client; with more, Socket.IO's own work " +
-    'would shrink the difference.',
-  buys: 'The difference buys nothing, except that no Redis has to run.',
+  topic: 'messaging',
+  title: 'Socket.IO',
+  setup:
+    'With telepathine, the servers send directly to each other. The Redis adapter sends through Redis, an ' +
+    'additional process on the same cores. The sender emits 20 packets per event loop iteration. Each server has ' +
+    "one client; with more clients, Socket.IO's own work would reduce the gap.",
+  tradeOff: "The only benefit is that you don't have to run Redis.",
 }
 
 export const crash: Note = {
-  differs:
-    'Each member has sent a message to all before, because Moleculer connects only on demand. A node of ' +
-    'Moleculer without a connection to the killed one would learn of it by gossip, which runs every 2 s. Both ' +
-    'times include the end of the process in the kernel.',
-  buys:
-    'A small part of the difference buys a check: we declare the peer dead when it refuses a new connection, not ' +
-    'when an old one breaks. The rest buys nothing.',
+  topic: 'detection',
+  title: 'Killed process',
+  setup:
+    'Every member first sends a message to all the others, because Moleculer connects on demand. A Moleculer node ' +
+    'with no connection to the killed one would find out by gossip, which runs every 2 s. Both times include the ' +
+    "kernel's teardown of the process.",
+  tradeOff:
+    'Telepathine confirms a crash by trying to reconnect, instead of relying on a broken connection. That explains ' +
+    'a small part of the gap, and the rest is overhead.',
 }
 
 export const silence: Note = {
-  differs:
-    'The process is stopped with SIGSTOP, so no connection closes. Both have their default intervals, which ' +
-    'decide this row and that of idle CPU. The side that waits longer also tolerates longer pauses. Serf is ' +
-    'asked every 50 ms, which adds up to that much to its time.',
-  buys: 'The difference buys nothing, except that a process may pause for longer before it counts as dead.',
+  topic: 'detection',
+  title: 'Frozen process',
+  setup:
+    'The process is paused with SIGSTOP, so its connections stay open. Timing stops when the other seven have ' +
+    'detected it. Both systems use their default intervals, which determine this result as well as idle CPU usage. ' +
+    'Slower detection also means more tolerance for pauses. Serf is polled every 50 ms, which can add that much to ' +
+    'its time.',
+  tradeOff: 'The only benefit is that a process can pause for longer before it is declared dead.',
 }
 
 export const deaf: Note = {
-  differs:
-    'A firewall drops all packets for the process, which can still send. The time ends when each of the others has ' +
-    'dropped it once. Both have their default intervals, and serf is asked every 50 ms. The row needs root.',
-  buys: 'The difference buys nothing, except that the input of a process may be held up for longer.',
+  topic: 'detection',
+  title: 'One-way failure',
+  setup:
+    'A firewall drops all inbound packets for one process, which can still send. Timing stops when each of the ' +
+    'others has declared it dead at least once. Both systems use their default intervals, and Serf is polled every ' +
+    '50 ms. This benchmark requires root.',
+  tradeOff: 'The only benefit is that a longer interruption of inbound traffic is tolerated.',
 }
 
 export const idleSerf: Note = {
-  group: 'CPU of idle processes',
-  differs:
-    "All have their default intervals, and all threads of a process count. Ours and Moleculer's include Node.js " +
-    'itself; serf is a native agent that runs beside an application. The sides run one after the other, for 15 ' +
-    's, and the extremes are those of the processes. These are young: ours have idled for 40 s. After 20 minutes, ' +
-    "each of 32 peers took 0.22 % of a core, and each of serf's agents 0.37 %. That was one run of " +
-    '`bench/idle.ts --rivals aged --minutes 20`, with both side by side.',
-  buys:
-    'A part of the difference buys a heartbeat every 500 ms, where serf probes once a second: see the row of ' +
-    'the silent peer. The rest buys nothing.',
+  topic: 'usage',
+  title: 'Idle CPU',
+  setup:
+    'All systems use their default intervals, and all threads are counted. The figures for telepathine and ' +
+    'Moleculer include Node.js itself, whereas Serf is a native agent that runs alongside your application. Each ' +
+    'system is measured in turn for 15 s, and the range is across processes. The peers have been idle for only 40 ' +
+    "s, and usage falls over time: after 20 minutes, 32 peers used 0.22% of a core each, and Serf's agents 0.37% " +
+    '(one side-by-side run of `bench/idle.ts --rivals aged --minutes 20`).',
+  tradeOff:
+    'Telepathine sends a heartbeat every 500 ms to detect frozen processes sooner, whereas Serf probes once per ' +
+    'second. The rest of the gap is overhead.',
 }
 
 export const idleMoleculer: Note = {
   ...idleSerf,
-  buys:
-    'The difference buys the detection of a silent peer within seconds; Moleculer switches its heartbeats off ' +
-    'over TCP.',
+  tradeOff:
+    'Telepathine detects a frozen peer within seconds. Moleculer disables heartbeats on its TCP ' + 'transport.',
 }
 
 export const volatileStore: Note = {
   ...redisStore,
-  buys: 'The difference buys a write that is on disk when it resolves; this Redis loses all values in a restart.',
+  tradeOff:
+    'A telepathine write is on disk by the time it resolves, whereas Redis without persistence loses everything ' +
+    'when it restarts.',
 }
 
 export const volatileLocks: Note = {
   ...locks,
-  buys: 'The difference buys waiters that are served in order, and fencing tokens that are on disk.',
+  tradeOff: "The lock queue and its fencing tokens are on disk, which Redis without persistence doesn't offer.",
 }

@@ -3,27 +3,27 @@ import { narrowLinkObstacle } from '../lib/narrow-link.js'
 import type { RivalName } from '../lib/rivals.js'
 import * as notes from './notes.js'
 
-/** One row of bench/RESULTS.md: a figure of a benchmark script, beside one rival. */
+/** One row of bench/RESULTS.md: a benchmark script's figure, compared with one alternative. */
 export interface Row extends notes.Note {
   /** Its name on the command line. */
   readonly id: string
-  readonly words: string
+  readonly label: string
   readonly rival: RivalName
   readonly script: string
   readonly part: string
   /** The `id` of the figure; by default the name of the part. */
   readonly figureId?: string
-  /** Says why this machine must leave the row out, which fails no run. */
+  /** Returns the reason if this machine can't run the row. A skipped row doesn't fail the run. */
   readonly obstacle?: () => string | undefined
   /** Whether README.md shows it too. */
   readonly isInReadme?: true
 }
 
-/** The rows of `npm run bench`. Each has a rival for the same job, or a bare stream. Gossip comes first. */
+/** The rows of `npm run bench`. Each compares with an alternative for the same job, or with a raw TCP stream. */
 export const rows: readonly Row[] = [
   {
     id: 'spread',
-    words: 'gossip: a value reaches 8 processes (serf gossips every 200 ms)',
+    label: 'Write propagation latency (8 processes; Serf gossips every 200 ms)',
     rival: 'serf',
     script: 'spread',
     part: 'apart-8',
@@ -31,7 +31,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'set',
-    words: 'a set reaches 8 peers, after 2,000 others',
+    label: 'Write propagation latency (8 peers, after warm-up)',
     rival: 'moleculerTcp',
     script: 'spread',
     part: 'warm-8',
@@ -40,7 +40,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'first-set',
-    words: 'the first sets reach 8 new peers',
+    label: 'Write propagation latency (8 peers, cold start)',
     rival: 'moleculerTcp',
     script: 'spread',
     part: 'new-8',
@@ -48,7 +48,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'silence',
-    words: '7 peers notice that the eighth is silent',
+    label: 'Failure detection time (frozen process, 8 peers)',
     rival: 'serf',
     script: 'death',
     part: 'stop-8',
@@ -57,7 +57,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'deaf',
-    words: '7 peers drop the eighth, which receives nothing',
+    label: 'Failure detection time (one-way failure, 8 peers)',
     rival: 'serf',
     script: 'deaf',
     part: 'deaf-8',
@@ -66,7 +66,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'crash',
-    words: '7 peers notice that the eighth was killed',
+    label: 'Failure detection time (killed process, 8 peers)',
     rival: 'moleculerTcp',
     script: 'death',
     part: 'kill-8',
@@ -74,7 +74,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'idle-serf',
-    words: 'CPU of each of 32 idle peers or agents',
+    label: 'Idle CPU per process (32 peers or Serf agents)',
     rival: 'serf',
     script: 'idle',
     part: 'defaults',
@@ -83,7 +83,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'idle',
-    words: 'CPU of each of 32 idle processes',
+    label: 'Idle CPU per process (32 Node.js processes)',
     rival: 'moleculerTcp',
     script: 'idle',
     part: 'defaults',
@@ -92,7 +92,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'events',
-    words: 'events to one other process',
+    label: 'Event throughput (one subscriber)',
     rival: 'nats',
     script: 'events',
     part: 'one',
@@ -101,7 +101,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'map',
-    words: 'a map entry reaches 60 processes',
+    label: 'Map write propagation latency (60 processes)',
     rival: 'redis',
     script: 'shared',
     part: 'spread',
@@ -109,25 +109,25 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'newcomer',
-    words: 'a new process gets 100,000 keys',
+    label: 'Initial sync time (100,000 keys)',
     rival: 'redis',
     script: 'join',
     part: 'silent',
-    ...notes.newcomer,
+    ...notes.initialSync,
   },
   {
     id: 'narrow',
-    words: 'a returning peer gets 5 MB over a link of 10 Mbit/s',
+    label: 'Catch-up time after reconnecting (5 MB, 10 Mbit/s link)',
     rival: 'tcp',
     script: 'narrow',
     part: 'return',
     obstacle: narrowLinkObstacle,
-    ...notes.narrow,
+    ...notes.catchUp,
     isInReadme: true,
   },
   {
     id: 'memory',
-    words: 'resident memory for each of a million keys',
+    label: 'Resident memory per key (1 million keys)',
     rival: 'redis',
     script: 'keyspace',
     part: 'keys',
@@ -135,7 +135,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'counter',
-    words: 'memory of a counter',
+    label: 'Memory per counter',
     rival: 'redis',
     script: 'counters',
     part: 'one',
@@ -143,7 +143,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'call',
-    words: 'calls, one at a time',
+    label: 'RPC throughput (concurrency 1)',
     rival: 'moleculerTcp',
     script: 'calls',
     part: 'speed',
@@ -152,7 +152,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'calls',
-    words: 'calls, 64 at a time',
+    label: 'RPC throughput (concurrency 64)',
     rival: 'moleculerTcp',
     script: 'calls',
     part: 'speed',
@@ -161,15 +161,15 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'jobs',
-    words: 'jobs in a folder, 64 awaited at a time (only we batch them automatically)',
+    label: 'Job throughput (local directory, concurrency 64; only telepathine batches)',
     rival: 'bullmq',
     script: 'queue',
     part: 'folder',
-    ...notes.folder,
+    ...notes.directory,
   },
   {
     id: 'pg-jobs',
-    words: 'jobs on PostgreSQL, 128 single calls at a time (the gap comes from our automatic batching)',
+    label: 'Job throughput (PostgreSQL, 128 concurrent single enqueues; only telepathine batches)',
     rival: 'graphile',
     script: 'postgres',
     part: 'rates',
@@ -178,7 +178,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'pg-batches',
-    words: 'jobs on PostgreSQL, both sides in batches of 500',
+    label: 'Job throughput (PostgreSQL, both in batches of 500)',
     rival: 'graphile',
     script: 'postgres',
     part: 'rates',
@@ -188,7 +188,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'pg-delay',
-    words: 'one job on PostgreSQL, until its handler begins',
+    label: 'Job latency (PostgreSQL, from enqueue to handler start)',
     rival: 'bullmqPostgres',
     script: 'postgres',
     part: 'delay',
@@ -196,7 +196,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'keyv-get',
-    words: 'Keyv on PostgreSQL, one get at a time',
+    label: 'Keyv read throughput (PostgreSQL, concurrency 1)',
     rival: 'keyvPostgres',
     script: 'stores',
     part: 'keyv',
@@ -205,7 +205,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'keyv-set',
-    words: 'Keyv on PostgreSQL, one set at a time',
+    label: 'Keyv write throughput (PostgreSQL, concurrency 1)',
     rival: 'keyvPostgres',
     script: 'stores',
     part: 'keyv',
@@ -214,7 +214,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'keyv-4-gets',
-    words: 'Keyv on PostgreSQL, 4 gets at a time',
+    label: 'Keyv read throughput (PostgreSQL, concurrency 4)',
     rival: 'keyvPostgres',
     script: 'stores',
     part: 'keyv',
@@ -223,7 +223,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'keyv-4-sets',
-    words: 'Keyv on PostgreSQL, 4 sets at a time',
+    label: 'Keyv write throughput (PostgreSQL, concurrency 4)',
     rival: 'keyvPostgres',
     script: 'stores',
     part: 'keyv',
@@ -232,7 +232,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'keyv-gets',
-    words: 'Keyv on PostgreSQL, 64 gets at a time (only we batch them automatically)',
+    label: 'Keyv read throughput (PostgreSQL, concurrency 64; only telepathine batches)',
     rival: 'keyvPostgres',
     script: 'stores',
     part: 'keyv',
@@ -241,7 +241,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'keyv-sets',
-    words: 'Keyv on PostgreSQL, 64 sets at a time (only we batch them automatically)',
+    label: 'Keyv write throughput (PostgreSQL, concurrency 64; only telepathine batches)',
     rival: 'keyvPostgres',
     script: 'stores',
     part: 'keyv',
@@ -250,7 +250,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'store-get',
-    words: 'a store on PostgreSQL, one get at a time (this Redis writes no disk)',
+    label: 'Store read throughput (PostgreSQL, concurrency 1)',
     rival: 'redis',
     script: 'stores',
     part: 'postgres',
@@ -260,7 +260,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'store-set',
-    words: 'a store on PostgreSQL, one set at a time',
+    label: 'Store write throughput (PostgreSQL, concurrency 1, both durable)',
     rival: 'redisOnDisk',
     script: 'stores',
     part: 'postgres',
@@ -269,7 +269,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'store-set-memory',
-    words: 'a store on PostgreSQL, one set at a time (this Redis writes no disk)',
+    label: 'Store write throughput (PostgreSQL, concurrency 1)',
     rival: 'redis',
     script: 'stores',
     part: 'postgres',
@@ -278,7 +278,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'store-gets',
-    words: 'a store on PostgreSQL, 64 gets at a time (this Redis writes no disk)',
+    label: 'Store read throughput (PostgreSQL, concurrency 64)',
     rival: 'redis',
     script: 'stores',
     part: 'postgres',
@@ -287,7 +287,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'store-sets',
-    words: 'a store on PostgreSQL, 64 sets at a time',
+    label: 'Store write throughput (PostgreSQL, concurrency 64, both durable)',
     rival: 'redisOnDisk',
     script: 'stores',
     part: 'postgres',
@@ -296,7 +296,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'session-read',
-    words: 'Express requests that read a session (only the rival renews it each time)',
+    label: 'Session read throughput (Express; only connect-pg-simple renews on every request)',
     rival: 'pgSessions',
     script: 'sessions',
     part: 'one',
@@ -305,7 +305,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'session-untouched',
-    words: 'Express requests that read a session (neither side renews it)',
+    label: 'Session read throughput (Express, no renewals)',
     rival: 'pgSessionsUntouched',
     script: 'sessions',
     part: 'one',
@@ -314,7 +314,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'session-write',
-    words: 'Express requests that change a session',
+    label: 'Session write throughput (Express)',
     rival: 'pgSessions',
     script: 'sessions',
     part: 'one',
@@ -323,7 +323,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'locks',
-    words: 'locks of 4 processes, both sides on disk',
+    label: 'Lock throughput (4 processes, both durable)',
     rival: 'redisOnDisk',
     script: 'once',
     part: 'locks',
@@ -331,7 +331,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'locks-memory',
-    words: 'the same locks, but Redis writes no disk',
+    label: 'Lock throughput (4 processes)',
     rival: 'redis',
     script: 'once',
     part: 'locks',
@@ -339,7 +339,7 @@ export const rows: readonly Row[] = [
   },
   {
     id: 'socketio',
-    words: 'Socket.IO broadcasts across 3 servers',
+    label: 'Socket.IO broadcast throughput (3 servers)',
     rival: 'redisAdapter',
     script: 'socketio',
     part: 'flood',

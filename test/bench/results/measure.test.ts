@@ -19,7 +19,7 @@ t.test('rows share a run if they have the same script and part, whatever their r
 })
 
 t.test('each row has an id and a label of its own', async (t) => {
-  for (const key of ['id', 'words'] as const) t.equal(new Set(rows.map((each) => each[key])).size, rows.length, key)
+  for (const key of ['id', 'label'] as const) t.equal(new Set(rows.map((each) => each[key])).size, rows.length, key)
 })
 
 t.test('a rival that fails costs no row of another rival in its run', async (t) => {
@@ -37,8 +37,8 @@ t.test('a row has a figure only if both sides were measured', async (t) => {
 })
 
 for (const [id, note] of [
-  ['deaf', '| serf | not measured: its firewall needs root |'],
-  ['narrow', '| bare TCP | not measured: its link needs root |'],
+  ['deaf', '| Serf | not measured: its firewall needs root |'],
+  ['narrow', '| Raw TCP | not measured: its link needs root |'],
 ] as const) {
   t.test(`without root, the row ${id} is left out with a note`, { skip: !process.getuid }, async (t) => {
     const getuid = sinon.stub(process, 'getuid').returns(1_000)

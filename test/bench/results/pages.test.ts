@@ -1,5 +1,6 @@
 import t from 'tap'
 import { sample } from '../../../bench/lib/sample.js'
+import { topics } from '../../../bench/results/notes.js'
 import { withFigures, writePage } from '../../../bench/results/pages.js'
 import { rows } from '../../../bench/results/rows.js'
 import type { Result, Results } from '../../../bench/results/stored.js'
@@ -18,36 +19,43 @@ const readme = 'before\n<!-- figures: written by npm run bench -->\nold\n<!-- en
 
 t.test('both pages show wins, losses and failures', async (t) => {
   for (const page of [writePage(results), withFigures(readme, results)]) {
-    t.match(page, '| 300 a second | NATS: 100 a second | telepathine, 3× |')
-    t.match(page, '| 300 ms | Redis: 100 ms | **Redis, 3×** |')
+    t.match(page, '| 300/s | NATS: 100/s | telepathine, 3× |')
+    t.match(page, '| 300 ms | Redis (no persistence): 100 ms | **Redis (no persistence), 3×** |')
   }
-  t.match(writePage(results), '| Redis on disk | not measured: it crashed |')
+  t.match(writePage(results), '| Redis (fsync always) | not measured: it crashed |')
   t.match(withFigures(readme, { events: { ...origin, failure: 'it crashed' } }), '| NATS | not measured: it crashed |')
-  t.match(writePage(results), 'Of all 2 measured rows, telepathine wins 1, is level in 0 and loses 1.')
 })
 
-t.test('each row says what the difference buys when it is lost, and only then', async (t) => {
-  for (const { id, words, rival, buys } of rows) {
-    const pageAt = (ms: number): string =>
-      writePage({
-        [id]: { ...origin, figure: { name: '', unit: 'ms', ours: sample([ms]), rivals: { [rival]: sample([2]) } } },
-      })
-    t.match(buys, /\bbuys\b/, id)
-    t.match(pageAt(3), `## What the losses buy\n\n- **${words}.** ${buys}\n`, id)
-    for (const ms of [1, 2]) t.notMatch(pageAt(ms), buys, id)
+t.test('figures have three significant digits, and only the full results show ranges', async (t) => {
+  const figure = { name: '', unit: '1/s', ours: sample([999.7, 231_990, 284_074]), rivals: { nats: sample([0.44]) } }
+  t.match(writePage({ events: { ...origin, figure } }), '| 232,000/s (1,000–284,000) | NATS: 0.440/s |')
+  t.match(withFigures(readme, { events: { ...origin, figure } }), '| 232,000/s | NATS: 0.440/s |')
+})
+
+/** The page for a run in which telepathine takes `ms` in every row, and each alternative takes 2 ms. */
+function pageAt(ms: number): string {
+  const all = rows.map(({ id, rival }): [string, Result] => [
+    id,
+    { ...origin, figure: { name: '', unit: 'ms', ours: sample([ms]), rivals: { [rival]: sample([2]) } } },
+  ])
+  return writePage(Object.fromEntries(all))
+}
+
+t.test('each lost row appears under its topic, which states its setup and trade-off once', async (t) => {
+  const sections = pageAt(3).split(/^## /m)
+  for (const { id, topic, label, setup, tradeOff } of rows) {
+    const section = sections.find((each) => each.startsWith(`${topics[topic]}\n`)) ?? ''
+    t.match(section, `| ${label} |`, id)
+    for (const note of [setup, tradeOff]) t.equal(section.split(note).length - 1, 1, id)
   }
 })
 
-t.test('rows that share a note stand under the name of their group', async (t) => {
-  const lost = rows.map(({ id, rival }): [string, Result] => [
-    id,
-    { ...origin, figure: { name: '', unit: 'ms', ours: sample([3]), rivals: { [rival]: sample([2]) } } },
-  ])
-  t.equal(writePage(Object.fromEntries(lost)).split('\n- **Keyv on PostgreSQL.** ').length - 1, 2)
+t.test('wins and ties show no trade-off', async (t) => {
+  for (const page of [pageAt(1), pageAt(2)]) for (const { id, tradeOff } of rows) t.notMatch(page, tradeOff, id)
 })
 
 t.test('the method has the load, and names rows of another commit', async (t) => {
-  t.match(writePage(results), '| 2026-01-02 03:04 | 0.4 | 1 %, 2 % |')
+  t.match(writePage(results), '| 2026-01-02 03:04 | 0.4 | 1%, 2% |')
   t.match(writePage(results), '- All rows: commit abc; two cores.')
   const mixed = writePage({ ...results, locks: { ...origin, commit: 'def', failure: 'it crashed' } })
   t.match(mixed, '- `events`, `store-get`: commit abc; two cores.\n- `locks`: commit def; two cores.')
