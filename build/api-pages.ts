@@ -12,12 +12,12 @@ import {
 import { MarkdownPageEvent, ModuleRouter } from 'typedoc-plugin-markdown'
 import { subpaths } from './subpaths.js'
 
-const introduction = `Each page lists the classes, functions and types of one import path,
-with their units, defaults and errors.
-[The short reference](../reference.md) has the most used methods, options and error codes on one page, and
-[Getting started](../start.md) has a first program.
+const introduction = `Each page documents the classes, functions and types of one import path,
+including units, defaults and errors.
+For the most common methods, options and error codes on a single page, see the [quick reference](../reference.md).
+If you are new to telepathine, read [Getting started](../start.md) first.
 
-\`npm run docs\` generates these pages from the comments in the sources.`
+These pages are generated from the doc comments by \`npm run docs\`.`
 
 /**
  * Names an anchor after its class and member: `work.md#api-dispatcher-stop`. The plugin's own `#stop-3` depends on how

@@ -114,7 +114,7 @@ t.test('the reference lists all names of the interface', async (t) => {
     captured(section(title), /`([^`]+)`/g).flatMap((code) => code.split(/\W+/))
   const lists: Record<string, readonly [wanted: readonly string[], listed: readonly string[]]> = {
     'members of a peer': [membersOf(Telepathine.prototype), entries('Telepathine')],
-    events: [captured(read('lib/telepathine.ts'), /^  '?([\w:]+)'?: \[/gm), entries('Events of a peer')],
+    events: [captured(read('lib/telepathine.ts'), /^  '?([\w:]+)'?: \[/gm), entries('Peer events')],
     options: [fieldsOf(options), entries('Options')],
     'members of a dispatcher': [membersOf(Dispatcher.prototype), entries('Dispatcher')],
     'options of work': [ofWork.flatMap(fieldsOf), inCode('Dispatcher')],

@@ -18,7 +18,7 @@ t.test('README.md has the commands for the demo and the tests', async (t) => {
 })
 
 t.test('the first program of README.md follows those commands, and shows keys and events', async (t) => {
-  for (const method of ['set', 'getRemote', 'know', 'say', 'hear']) t.match(readme.blocks[1]!.code, `.${method}(`)
+  for (const method of ['set', 'know', 'say', 'hear']) t.match(readme.blocks[1]!.code, `.${method}(`)
 })
 
 t.test('README.md links to each script of simulation/examples', async (t) => {

@@ -42,6 +42,11 @@ const literalSearch = String.raw`<script>{
   Object.defineProperty(input, 'value', { set, get: literal })
 }</script>`
 const pages = readPages()
+const groups = groupsOf(pages.get(home)!.markdown)
+/** typedoc has no option to expand a sidebar group, but restores each one from storage, which may be blocked. */
+const expandFirstGroup = `<script>try {
+  localStorage[${JSON.stringify(`tsd-accordion-${groups[0]![0]}`)}] ??= 'true'
+} catch {}</script>`
 const documents = new Map<string, DocumentReflection>()
 /** The addresses of the documents and of their sections. */
 const urls = new Map<Reflection, string>()
@@ -66,7 +71,7 @@ class SiteTheme extends DefaultTheme {
       if (isApi(path)) return { text, path: url, children: modules }
       return { text: path.endsWith('.md') ? shortened(pages.get(path)!.title) : text, path: url }
     }
-    return groupsOf(pages.get(home)!.markdown).map(([text, links]) => ({ text, children: links.map(entryOf) }))
+    return groups.map(([text, links]) => ({ text, children: links.map(entryOf) }))
   }
 }
 
@@ -186,6 +191,6 @@ function addScripts(page: PageEvent): void {
   // Mermaid has 2.5 MB, so only pages with a diagram load it. It can measure text only while the page is shown.
   const diagrams = `<script defer src="${posix.relative(posix.dirname(url), mermaid)}"></script>
 <script>document.body.style.display = ''</script>`
-  const scripts = contents.includes('<div class="mermaid">') ? literalSearch + diagrams : literalSearch
+  const scripts = literalSearch + expandFirstGroup + (contents.includes('<div class="mermaid">') ? diagrams : '')
   page.contents = contents.replace('</body>', () => `${scripts}</body>`)
 }

@@ -76,16 +76,16 @@ function linksOf(from: string, markdown: string): Link[] {
   return links
 }
 
-/** The rows of the README's table "More pages", with its section "What to use" as the second. No page comes twice. */
+/** The sidebar groups: the rows of the README's "Documentation" table, with "Features" second. Pages appear once. */
 export function groupsOf(readme: string): [title: string, links: Link[]][] {
-  const [features = '', more = ''] = ['What to use', 'More pages'].map((title) =>
+  const [features = '', more = ''] = ['Features', 'Documentation'].map((title) =>
     readme.split(/^## /m).find((section) => section.startsWith(`${title}\n`)),
   )
   const rows = [...more.matchAll(/^\| \**(.+?)\** \| (\[.*)$/gm)].map(([, title = '', cell = '']) => ({ title, cell }))
-  rows.splice(1, 0, { title: 'what to use', cell: features })
+  rows.splice(1, 0, { title: 'Features', cell: features })
   const seen = new Set<string>()
   return rows.map(({ title, cell }) => [
-    title.replace(/^./, (first) => first.toUpperCase()),
+    title,
     linksOf(home, cell).filter(({ path }) => !seen.has(path) && seen.add(path)),
   ])
 }

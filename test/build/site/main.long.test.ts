@@ -63,7 +63,7 @@ t.test('each link of the pages, the sidebar and the search leads to a file and a
 t.test('each guide has its title, its anchors and one place in the sidebar', async (t) => {
   t.strictSame(
     sidebar.slice(0, 3).map(({ text }) => text),
-    ['Read first', 'What to use', 'Further parts'],
+    ['Start here', 'Features', 'More features'],
   )
   for (const { text, anchors, url } of guides) {
     const title = /^# (.+)/.exec(text)![1]!
@@ -130,6 +130,28 @@ t.test('in Chromium', withoutChromium, async (t) => {
       }
     },
   )
+
+  await t.test('common queries find their page in the top three', async (t) => {
+    const wanted = {
+      'feature flags': 'docs/persistence.html',
+      'graceful shutdown': 'docs/stopping.html',
+      ERR_NO_WORKER: 'docs/work.html',
+      throughput: 'bench/RESULTS.html',
+    }
+    for (const [query, url] of Object.entries(wanted)) {
+      await page.fill('#tsd-search-input', query)
+      const results = page.locator(`#tsd-search-results li:nth-child(-n + 3) a[href*="${url}"]`)
+      await t.resolves(results.first().waitFor(), query)
+    }
+  })
+
+  await t.test('on a first visit, only the first sidebar group is expanded', async (t) => {
+    const visit = await browser.newPage()
+    await visit.goto(`${origin}/project/index.html`)
+    const expanded = visit.locator('#tsd-nav-container details[open] > summary')
+    await expanded.first().waitFor()
+    t.strictSame(await expanded.allTextContents(), ['Start here'])
+  })
 
   t.strictSame(found, [], 'no page throws, misses a file or loads from another host')
 })
