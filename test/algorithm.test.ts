@@ -37,7 +37,7 @@ class Pair {
     this.b.seeds.add(names[0])
   }
 
-  /** Lets both act, until neither has more to say; gives what was sent. */
+  /** Runs both peers until neither sends anything more, and returns the messages. */
   settle(): Sent[] {
     const sent: Sent[] = []
     for (let before = -1; before < sent.length;) {
@@ -59,7 +59,7 @@ class Pair {
     return sent
   }
 
-  /** Lets time pass; gives what was sent. */
+  /** Advances the clock, and returns the messages sent. */
   pass(ms: number): Sent[] {
     const sent: Sent[] = []
     for (const until = this.now + ms; this.now < until; this.now += 10) sent.push(...this.settle())
@@ -73,7 +73,7 @@ function stamped(value: unknown): Uint8Array {
   return bytes
 }
 
-/** The bytes that stand at the beginning of each line, as far as two blanks or a word. */
+/** The leading hex bytes of each line, up to two spaces or a word. */
 const shown = readPage('ALGORITHM.md')
   .blocks.filter(({ language }) => language === 'hex')
   .map(({ code }) => {
@@ -130,7 +130,7 @@ t.test('the hello in ALGORITHM.md is valid', async (t) => {
   t.strictSame(decodeHello(Buffer.from(shown[5] ?? '', 'hex').subarray(12)), hello)
 })
 
-t.test('a caller and a worker send the call in ALGORITHM.md and its answer', async (t) => {
+t.test('a caller and a worker send the call in ALGORITHM.md and its response', async (t) => {
   const [a, b] = [incarnation32(began), incarnation32(began + 1)]
   const call = callMessage(0, Buffer.from('wordcount'), undefined, Uint8Array.from(encodeValue('to be', 1_000)))
   addressAttempt(call, 7, 1, 30_000)
@@ -139,7 +139,7 @@ t.test('a caller and a worker send the call in ALGORITHM.md and its answer', asy
   const reply = replyMessage(MessageKind.result, 7, { stamp: 1, inflight: 0 }, 0, output.length)
   reply.set(output, reply.length - output.length)
   t.equal(shown[7], Buffer.concat([frameHead(a, b), reply]).toString('hex'))
-  t.equal(shown.length, 8, 'and that is all')
+  t.equal(shown.length, 8, 'there are no other hex blocks')
 })
 
 t.test('the tables in ALGORITHM.md list all kinds of messages', async (t) => {
@@ -153,14 +153,14 @@ t.test('the tables in ALGORITHM.md list all kinds of messages', async (t) => {
     return cells.map(Number).sort((a, b) => a - b)
   }
   t.strictSame(
-    numbers(between('| kind of record', '\n\n')),
+    numbers(between('| Record kind', '\n\n')),
     Object.values(RecordKind).sort((a, b) => a - b),
   )
   t.strictSame(
-    numbers(between('| kind | from the caller', '\n\n')),
+    numbers(between('| Kind | From the caller', '\n\n')),
     Object.values(MessageKind).sort((a, b) => a - b),
   )
-  const kinds = between('| 1 | kind:', '\n').match(/\d+ \w+/g)
+  const kinds = between('| 1 | Kind:', '\n').match(/\d+ \w+/g)
   t.strictSame(
     kinds,
     Object.entries(Message).map(([name, kind]) => `${kind} ${name}`),
