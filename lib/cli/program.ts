@@ -61,7 +61,7 @@ const manifest = JSON.parse(readFileSync(manifestURL, 'utf8')) as { version: str
 
 /** The command `telepathine` with all its subcommands. */
 export const program = new Command('telepathine')
-  .description('Turns Node.js processes into a cluster with nothing else to run.')
+  .description('Run, inspect and manage a cluster of Node.js processes.')
   .version(manifest.version)
   .exitOverride()
   .configureOutput({ outputError: (text, write) => write(`telepathine: ${oneLine(withoutLogins(text))}\n`) })

@@ -18,7 +18,7 @@ const ofChaos = ['count', 'steps', 'without', 'shrink', 'beside']
 export const choices = {
   converge: {
     name: 'converge',
-    about: 'how long a new value takes to reach every peer',
+    about: 'time for a new value to reach every peer',
     options: ['updates', 'watch'],
   },
   idle: {
@@ -28,42 +28,42 @@ export const choices = {
   },
   crash: {
     name: 'crash',
-    about: 'how long the survivors take to detect a silent host, and how often they are wrong',
+    about: 'time to detect an unresponsive host, and the false positive rate',
     options: ['crashes', 'seconds', 'pausing', 'watch'],
   },
   join: {
     name: 'join',
-    about: 'how long a new peer takes to receive all keys, and the others to discover it',
+    about: 'time for a joining peer to sync all keys and be discovered',
     options: ['joins', 'watch'],
     allWrite: true,
   },
   churn: {
     name: 'churn',
-    about: 'peers come and go all the time: convergence, and what departed peers leave in memory',
+    about: 'convergence and retained memory as peers keep joining and leaving',
     options: ['joins'],
     allWrite: true,
   },
   partition: {
     name: 'partition',
-    about: 'how long a cluster takes to detect a partition, and to recover from it',
+    about: 'time to detect a network partition and recover from it',
     options: ['seconds', 'watch'],
     allWrite: true,
   },
   overload: {
     name: 'overload',
-    about: 'more updates than the network can carry: staleness, fairness and recovery',
+    about: 'staleness, fairness and recovery on an overloaded network',
     options: ['updates', 'seconds'],
     allWrite: true,
   },
   gray: {
     name: 'gray',
-    about: 'calls while one peer is deaf, mute, lossy, cut from another, or behind a small MTU',
+    about: 'calls during one-way outages, loss, a broken link or a small MTU',
     options: ['seconds', 'count'],
     allWrite: true,
   },
   chaos: {
     name: 'chaos',
-    about: 'random faults of all kinds: no invariant may be violated, and the cluster must converge',
+    about: 'check invariants and convergence under all kinds of random faults',
     options: ofChaos,
   },
   signed: {
@@ -73,12 +73,12 @@ export const choices = {
   },
   maps: {
     name: 'maps',
-    about: 'chaos with shared maps: all peers write to the same keys',
+    about: 'chaos with all peers writing to the same shared map keys',
     options: ofChaos,
   },
   dispatch: {
     name: 'dispatch',
-    about: 'calls between peers during random faults: one correct outcome each, in time',
+    about: 'check that calls settle once, correctly and on time under faults',
     options: ofChaos,
   },
 } satisfies Readonly<Record<string, Choice>>

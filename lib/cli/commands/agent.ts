@@ -21,14 +21,17 @@ const graceMs = 30_000
 export function agent(program: Command): void {
   const command = program
     .command('agent')
-    .description('run a nanite agent that serves the actors in a folder, until Ctrl-C')
-    .argument('<dir>', 'folder with actors/*.js and optionally init.js')
+    .description('run a Nanite agent that serves the actors in a directory')
+    .argument('<dir>', 'directory containing actors/*.js and an optional init.js')
   addJoinOptions(command)
-    .option('--tag <tag>', 'tag by which mappers select agents (can be repeated)', repeatable)
-    .option('--ping-time <seconds>', 'time between two status updates', integer(1, 86_400))
-    .option('--prefetch <number>', 'number of requests at a time', integer(1, 1_000_000))
-    .option('--json', 'print lines of JSON')
-    .addHelpText('after', '\n`Nanite` is a global in these files: `class Mock extends Nanite.Actor { … }`.')
+    .option('--tag <tag>', 'tag that mappers can use to select this agent (repeatable)', repeatable)
+    .option('--ping-time <seconds>', 'interval between status updates', integer(1, 86_400))
+    .option('--prefetch <number>', 'maximum number of concurrent requests', integer(1, 1_000_000))
+    .option('--json', 'output newline-delimited JSON')
+    .addHelpText(
+      'after',
+      '\nActor files and init.js can use the `Nanite` global:\n  class Mock extends Nanite.Actor { … }',
+    )
     .action(run)
 }
 

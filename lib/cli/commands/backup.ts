@@ -8,9 +8,9 @@ import { examples } from '../common/ask.js'
 export function backup(program: Command): void {
   program
     .command('backup')
-    .description('copy an embedded queue, even while peers use it')
-    .argument('<queue>', 'folder of the queue')
-    .argument('<copy>', 'new or empty folder')
+    .description('back up an embedded queue, even while it is in use')
+    .argument('<queue>', 'queue directory')
+    .argument('<copy>', 'destination directory (must be new or empty)')
     .addHelpText('after', examples('backup ./queue ./queue-backup'))
     .action(async (from: string, to: string) => {
       const folder = resolve(from)

@@ -6,12 +6,12 @@ import { print } from '../common/output.js'
 export function completion(program: Command): void {
   program
     .command('completion')
-    .description('print a script for shell completion')
+    .description('print a shell completion script')
     .addArgument(new Argument('<shell>').choices(['bash', 'zsh']))
     .addHelpText(
       'after',
-      `\nFor bash, in ~/.bashrc:\n  source <(telepathine completion bash)\n` +
-        `For zsh, in ~/.zshrc after compinit:\n  source <(telepathine completion zsh)\n` +
+      `\nFor bash, add this to ~/.bashrc:\n  source <(telepathine completion bash)\n` +
+        `For zsh, add this to ~/.zshrc after compinit:\n  source <(telepathine completion zsh)\n` +
         examples('completion bash'),
     )
     .action((shell: 'bash' | 'zsh') => print(shell === 'bash' ? bash(program) : zsh(program)))

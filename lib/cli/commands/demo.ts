@@ -5,8 +5,8 @@ import { useOutputAs } from '../common/stdio.js'
 export function demo(program: Command): void {
   program
     .command('demo')
-    .description('run a cluster of five peers on this machine and show what happens')
-    .option('--stay', 'keep the cluster running until Ctrl-C')
+    .description('run a demo cluster of five peers on this machine')
+    .option('--stay', 'keep the cluster running until you press Ctrl-C')
     .action(async (options: { stay?: boolean }) => run(options.stay ?? false))
 }
 

@@ -13,13 +13,13 @@ interface EntitiesOptions extends AskOptions {
 /** Adds the command `entities`: lists the stored keys of a type, and prints or deletes a state. */
 export function entities(program: Command): void {
   peerCommand(program, 'entities')
-    .description('list the stored keys of a type of entities, or print or delete the state of one')
-    .argument('<type>', 'the name that defineEntity() got')
-    .argument('[key]', 'print the state of this key')
-    .option('--limit <count>', 'keys of the page (default: 100)', integer(1, 1_000))
-    .option('--from <next>', 'begin where the page before has ended')
-    .addOption(new Option('--delete', 'close the entity, and delete its state').conflicts(['limit', 'from']))
-    .option('--json', 'print JSON: keys and next, or state, version and isKept')
+    .description("list stored entities, or print or delete an entity's state")
+    .argument('<type>', 'entity type, as passed to defineEntity()')
+    .argument('[key]', 'entity key; omit it to list the stored keys')
+    .option('--limit <count>', 'keys per page (default: 100)', integer(1, 1_000))
+    .option('--from <next>', 'continue from the cursor printed with the previous page')
+    .addOption(new Option('--delete', 'close the entity and delete its state').conflicts(['limit', 'from']))
+    .option('--json', 'output as JSON: { keys, next } or { state, version, isKept }')
     .addHelpText(
       'after',
       examples('entities :1111 room', 'entities :1111 room tea', 'entities :1111 room tea --delete'),
@@ -46,7 +46,8 @@ export function entities(program: Command): void {
           if (page.next !== undefined) warn(`there are more keys: add --from=${page.next}`)
           return
         }
-        if (limit !== undefined || from !== undefined) command.error('--limit and --from list keys, and take no key')
+        if (limit !== undefined || from !== undefined)
+          command.error('--limit and --from only apply when listing keys; omit them or the key argument')
         const found = await client.ask(`${path}/${encodeURIComponent(key)}`, {
           method: options.delete ? 'DELETE' : 'GET',
         })

@@ -7,10 +7,12 @@ import { printJSON, printValue } from '../common/output.js'
 export function get(program: Command): void {
   peerCommand(program, 'get')
     .description('print the value of a key')
-    .argument('<key>')
-    .addOption(new Option('--peer <name>', 'owner of the key (default: the peer at <host:port>)').conflicts('map'))
-    .option('--map <name>', 'read the key of this shared map')
-    .option('--json', 'print JSON: key, value, expiresAt and its owner')
+    .argument('<key>', 'key name')
+    .addOption(
+      new Option('--peer <name>', 'peer that owns the key (default: the peer at <host:port>)').conflicts('map'),
+    )
+    .option('--map <name>', 'read the key from this shared map')
+    .option('--json', 'output the key, value, expiresAt and owner as JSON')
     .addHelpText('after', examples('get :1111 mode --map settings', 'get :1111 load --peer 127.0.0.1:2222 --json'))
     .action(async (address: PeerAddress, key: string, options: AskOptions & { peer?: string; map?: string }) => {
       const query = options.peer === undefined ? '' : `?peer=${encodeURIComponent(options.peer)}`

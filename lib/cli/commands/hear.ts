@@ -7,8 +7,8 @@ import { plain } from '../common/output.js'
 export function hear(program: Command): void {
   followCommand(program, {
     name: 'hear',
-    description: 'print the events of all peers as they arrive, until Ctrl-C',
-    of: 'an event',
+    description: 'stream events from all peers',
+    of: 'event',
     show: ({ event, from, data }) => plain(`${String(from)} ${String(event)} ${JSON.stringify(data)}`),
   }).addHelpText('after', examples('hear :1111', "hear :1111 'order:*' --json"))
 }

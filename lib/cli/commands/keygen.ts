@@ -15,9 +15,15 @@ export function keygen(program: Command): void {
   program
     .command('keygen')
     .description('generate a network key or a deploy key pair')
-    .option('--deploy', 'a key pair for apps: the private key signs them, and peers need the public one')
-    .option('--out <file>', 'write to a new file that only you can read; with --deploy, the public key to <file>.pub')
-    .option('--json', 'print an object')
+    .option(
+      '--deploy',
+      'generate a deploy key pair: you sign apps with the private key, and peers verify them with the public key',
+    )
+    .option(
+      '--out <file>',
+      'write the key to a new file that only you can read; with --deploy, also write the public key to <file>.pub',
+    )
+    .option('--json', 'output as JSON')
     .action((options: Options) => {
       const keys: Readonly<Record<string, string>> = options.deploy ? deployKeys() : { networkKey: networkKey() }
       const { networkKey: secret = keys['privateKey'] ?? '', publicKey } = keys

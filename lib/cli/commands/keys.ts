@@ -6,10 +6,12 @@ import { plain, print, printJSON } from '../common/output.js'
 /** Adds the command `keys`: lists the keys of a peer. */
 export function keys(program: Command): void {
   peerCommand(program, 'keys')
-    .description('list the keys of a peer')
-    .addOption(new Option('--peer <name>', 'owner of the keys (default: the peer at <host:port>)').conflicts('map'))
-    .option('--map <name>', 'list the keys of this shared map')
-    .option('--json', 'print JSON')
+    .description("list a peer's keys")
+    .addOption(
+      new Option('--peer <name>', 'peer that owns the keys (default: the peer at <host:port>)').conflicts('map'),
+    )
+    .option('--map <name>', 'list the keys in this shared map')
+    .option('--json', 'output as JSON')
     .addHelpText('after', examples('keys :1111 --map settings', 'keys :1111 --peer 127.0.0.1:2222 --json'))
     .action(async (address: PeerAddress, options: AskOptions & { peer?: string; map?: string }) => {
       const query = options.peer === undefined ? '' : `?peer=${encodeURIComponent(options.peer)}`

@@ -7,8 +7,8 @@ import { plain } from '../common/output.js'
 export function know(program: Command): void {
   followCommand(program, {
     name: 'know',
-    description: 'print the keys of all peers as they are set, until Ctrl-C',
-    of: 'a key',
+    description: 'stream key updates from all peers',
+    of: 'key',
     show: ({ peer, key, value }) => plain(`${String(peer)} ${String(key)} ${JSON.stringify(value)}`),
   }).addHelpText('after', examples('know :1111', "know :1111 'price:*' --json"))
 }

@@ -21,17 +21,17 @@ const answersMs = 60_000
 
 /** Adds the command `mapper`: a shell for requests to nanite agents. */
 export function mapper(program: Command): void {
-  const command = program.command('mapper').description('open a shell for requests to nanite agents')
+  const command = program.command('mapper').description('open a shell for sending requests to Nanite agents')
   addJoinOptions(command)
-    .option('-i, --interactive', 'open a shell, as by default')
-    .option('--history <file>', 'file for the history of the shell', path(homedir(), '.telepathine_history'))
+    .option('-i, --interactive', 'open a shell (default)')
+    .option('--history <file>', 'shell history file', path(homedir(), '.telepathine_history'))
     .addHelpText(
       'after',
       `
-Type JavaScript, or examples from the documentation of the original nanite:
+Enter JavaScript, or paste Ruby examples from the original Nanite docs:
   Nanite.request('/mock/list', (res) => p(res))
   Nanite.request('/foo/bar', 'hi', :all) {|res| p res }
-The shell also reads from a pipe, and then waits for the answers.`,
+If you pipe requests in, the shell waits for the responses before it exits.`,
     )
     .action(run)
 }

@@ -15,8 +15,8 @@ interface Member {
 /** Adds the command `members`: lists the peers of the cluster as one peer sees them. */
 export function members(program: Command): void {
   peerCommand(program, 'members')
-    .description('list the peers of a cluster with their states')
-    .option('--json', 'print JSON')
+    .description('list cluster members and their states')
+    .option('--json', 'output as JSON')
     .addHelpText('after', examples('members :1111', 'members :1111 --json'))
     .action(async (address: PeerAddress, options: AskOptions) => {
       const found = (await clientFor(address, options).ask('/peers')) as readonly Member[]

@@ -8,10 +8,10 @@ import { readServerConfig } from '../settings/server-config.js'
 export function ncclient(program: Command): void {
   program
     .command('ncclient')
-    .description('open a shell that controls the channel server of this machine')
-    .argument('[config]', 'configuration file of the server, which names the folder of its sockets')
-    .option('--history <file>', 'file for the history of the shell', join(homedir(), '.netcluster_history'))
-    .addHelpText('after', '\nThe shell also reads from a pipe: echo "showconfig()" | telepathine ncclient')
+    .description('open a control shell for the local channel server')
+    .argument('[config]', 'server config file, used to find the socket directory')
+    .option('--history <file>', 'shell history file', join(homedir(), '.netcluster_history'))
+    .addHelpText('after', '\nYou can also pipe commands in:\n  echo "showconfig()" | telepathine ncclient')
     .action(run)
 }
 

@@ -11,9 +11,12 @@ import { readServerConfig } from '../settings/server-config.js'
 export function ncserver(program: Command): void {
   program
     .command('ncserver')
-    .description('serve channels to the processes of this machine')
-    .argument('[config]', 'configuration file, JSON with comments (default: channels control, A and B, no network)')
-    .addHelpText('after', '\nSIGHUP reloads the configuration file; SIGINT and SIGTERM stop the server.')
+    .description('run a channel server for local processes')
+    .argument(
+      '[config]',
+      'config file (JSON with comments); by default, the server has the channels control, A and B, and no networking',
+    )
+    .addHelpText('after', '\nSend SIGHUP to reload the config file, and SIGINT or SIGTERM to stop the server.')
     .action(run)
 }
 

@@ -34,14 +34,14 @@ const discardSeconds = 3_600
 /** Adds the command `queue`: shows and changes the jobs in the queue of a peer. */
 export function queue(program: Command): void {
   peerCommand(program, 'queue')
-    .description('show the numbers of jobs in the queue of a peer, or the dead jobs of one name')
-    .argument('[name]', 'name of a job or apps/<folder>/<worker>, to list its dead jobs, the newest first')
-    .option('--job <token>', 'print the state, attempts, and result or error of a job')
-    .option('--outcome <token>', 'print the outcome of a job')
-    .option('--retry <token>', 'retry a dead job with all its attempts')
-    .option('--discard <token>', 'cancel a job, or delete a dead one')
+    .description('show job counts, or list dead letters for a job name')
+    .argument('[name]', 'job name or apps/<folder>/<worker>; lists its dead letters, newest first')
+    .option('--job <token>', "print a job's state, attempts, and result or error")
+    .option('--outcome <token>', "print a job's outcome")
+    .option('--retry <token>', 'retry a dead letter with a fresh set of attempts')
+    .option('--discard <token>', 'cancel a job or delete a dead letter')
     .addOption(
-      new Option('--discard-all', 'delete all dead jobs of the name').conflicts([
+      new Option('--discard-all', 'delete all dead letters for [name]').conflicts([
         'job',
         'outcome',
         'retry',
@@ -54,16 +54,23 @@ export function queue(program: Command): void {
         'perSecond',
       ]),
     )
-    .option('--before <time>', 'only those enqueued before 2026-03-01 (UTC), 2026-03-01T08:00+01:00 or unix ms')
-    .option('--dry-run', 'only count the jobs that --discard-all would delete')
-    .option('--state <state>', 'list the jobs of the name that are waiting, delayed, running, dead or finished')
-    .addOption(new Option('--order <order>', 'which dead jobs come first').choices(['oldest', 'newest']))
-    .option('--from <page>', 'continue that list, as its last line says')
-    .option('--pause', 'have the jobs of the name wait')
-    .addOption(new Option('--resume', 'end the pause of the name').conflicts('pause'))
-    .option('--per-second <number>', 'limit how many jobs of the name begin in a second; Infinity: no limit', rate)
-    .option('--json', 'print JSON')
-    .option('--overview', 'add workers, ages and idle names to the JSON of all names')
+    .option(
+      '--before <time>',
+      'limit --discard-all to jobs enqueued before this time: 2026-03-01 (UTC), 2026-03-01T08:00+01:00 or Unix ms',
+    )
+    .option('--dry-run', 'with --discard-all, count the jobs without deleting them')
+    .option('--state <state>', 'list the waiting, delayed, running, dead or finished jobs for [name]')
+    .addOption(new Option('--order <order>', 'which dead letters to list first').choices(['oldest', 'newest']))
+    .option('--from <page>', 'with --state, continue from the cursor printed after the previous page')
+    .option('--pause', 'pause job processing for [name]')
+    .addOption(new Option('--resume', 'resume job processing for [name]').conflicts('pause'))
+    .option(
+      '--per-second <number>',
+      'rate limit for [name], in jobs started per second; Infinity removes the limit',
+      rate,
+    )
+    .option('--json', 'output as JSON')
+    .option('--overview', 'with --json and no [name], include workers, job ages and idle job names')
     .addHelpText(
       'after',
       examples(
@@ -103,7 +110,7 @@ export function queue(program: Command): void {
       if (from !== undefined && state === undefined) throw new Error('--from needs --state')
       const isChange = (pause ?? resume ?? perSecond) !== undefined
       if (name === undefined) {
-        if (isChange || state !== undefined) throw new Error('the name of the jobs is missing')
+        if (isChange || state !== undefined) throw new Error('missing job name; add it after <host:port>')
         if (options.overview && (await isOld(client))) warn(tooOld(client, '--overview'))
         if (json) return printJSON(await client.ask(options.overview ? '/queues?overview=true' : '/queues'))
         return printQueues(await overviewOf(client))
@@ -150,7 +157,7 @@ async function needOnCall(client: PeerClient, what: string): Promise<void> {
 async function orderOf(client: PeerClient, { order, state, json }: QueueOptions): Promise<string | undefined> {
   const wanted = order ?? (state === undefined && !json ? 'newest' : undefined)
   if (wanted !== 'newest' || !(await isOld(client))) return wanted
-  warn(`the oldest come first: ${tooOld(client, 'the order newest')}`)
+  warn(`listing oldest first: ${tooOld(client, '--order newest')}`)
   return 'oldest'
 }
 
@@ -188,7 +195,7 @@ async function listDead(list: List, { json, from, order = 'oldest' }: QueueOptio
 }
 
 async function discardAll(address: PeerAddress, name: string | undefined, options: QueueOptions): Promise<void> {
-  if (name === undefined) throw new Error('the name of the jobs is missing')
+  if (name === undefined) throw new Error('missing job name; add it after <host:port>')
   const { before, dryRun, json } = options
   const body = { name, before: /^\d+$/.test(before ?? '') ? Number(before) : before, dryRun }
   await needOnCall(clientFor(address, options), '--discard-all')

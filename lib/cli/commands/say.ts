@@ -5,11 +5,15 @@ import { type AskOptions, peerCommand, clientFor, examples } from '../common/ask
 /** Adds the command `say`: sends an event to all peers. */
 export function say(program: Command): void {
   peerCommand(program, 'say')
-    .description('send an event to all peers')
-    .argument('<event>')
-    .argument('[data]', 'JSON; anything else is sent as text', jsonOrText)
-    .option('--ttl <seconds>', 'how long peers that join later still hear it (default: 20)', integer(0, 31_536_000))
-    .option('--no-newcomers', 'only for peers that have joined already')
+    .description('publish an event to all peers')
+    .argument('<event>', 'event name')
+    .argument('[data]', 'event data, parsed as JSON if valid and otherwise sent as text', jsonOrText)
+    .option(
+      '--ttl <seconds>',
+      'how long the event is replayed to peers that join later (default: 20)',
+      integer(0, 31_536_000),
+    )
+    .option('--no-newcomers', 'do not replay the event to peers that join later')
     .addHelpText('after', examples('say :1111 order:new \'{"id":42}\'', 'say :1111 greeting hello --no-newcomers'))
     .action(async (address: PeerAddress, event: string, data: unknown, options: SayCommandOptions) => {
       const query = new URLSearchParams()

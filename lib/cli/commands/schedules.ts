@@ -14,14 +14,14 @@ interface ScheduleOptions extends AskOptions {
 /** Adds the command `schedules`: shows and changes the schedules in the queue of a peer. */
 export function schedules(program: Command): void {
   peerCommand(program, 'schedules')
-    .description('show the schedules in the queue of a peer, with the next time and the last outcome')
-    .option('--run <name>', 'enqueue a job of a schedule now, and print its token')
+    .description('list job schedules with their next run time and last outcome')
+    .option('--run <name>', "enqueue a schedule's job now and print its token")
     .option('--pause <name>', 'pause a schedule')
     .option('--resume <name>', 'resume a paused schedule')
     .option('--remove <name>', 'remove a schedule')
-    .option('--json', 'print JSON')
+    .option('--json', 'output as JSON')
     .addHelpText('after', examples('schedules :1111', 'schedules :1111 --run report', 'schedules :1111 --pause report'))
-    .addHelpText('after', '\nOptions take the id of a schedule, if it has one, in place of the name.')
+    .addHelpText('after', '\nIf a schedule has an ID, pass the ID instead of the name.')
     .action(async (address: PeerAddress, options: ScheduleOptions) => {
       const client = clientFor(address, options)
       const { run, pause, resume, remove, json } = options

@@ -25,31 +25,32 @@ const jobHint = '; add --job to send to a job that peers serve'
 /** Adds the command `send`: sends a task to a worker app or to any other service. */
 export function send(program: Command): void {
   peerCommand(program, 'send')
-    .description('send one task to a worker app and print its result')
-    .argument('<app>', 'apps/<folder>/<worker>, or with --job the name of a job')
-    .argument('[json]', 'the task as JSON; anything else is sent as text; - reads standard input')
-    .option('--job', 'send to a job that peers serve, not to an app')
-    .option('--stream', 'print each result as a line of JSON when it arrives')
-    .option('--timeout <seconds>', 'time limit for the task (default: 30)', integer(1, 86_400))
-    .option('--target <peer>', 'peer that does the task')
-    .option('--tag <tag>', 'only peers with this tag (can be repeated)', repeatable)
-    .addOption(new Option('--key <key>', 'tasks with the same key are done once'))
-    .option('--idempotent', 'the task can run twice: retry on another peer when one is lost')
-    .addOption(
-      new Option('--durable', 'store the task in the queue of the peer, and print its token').conflicts('stream'),
+    .description('send a task to a worker app and print the result')
+    .argument('<app>', 'app path (apps/<folder>/<worker>), or a job name with --job')
+    .argument('[json]', 'task input, parsed as JSON if valid and otherwise sent as text; use - to read from stdin')
+    .option('--job', 'treat <app> as a job name registered with serve()')
+    .option('--stream', 'print each result as a line of JSON as soon as it arrives')
+    .option('--timeout <seconds>', 'task timeout (default: 30)', integer(1, 86_400))
+    .option('--target <peer>', 'run the task on this peer')
+    .option('--tag <tag>', 'only use peers with this tag (repeatable)', repeatable)
+    .addOption(new Option('--key <key>', 'idempotency key; tasks with the same key run only once'))
+    .option(
+      '--idempotent',
+      'mark the task as safe to run twice, so it is retried on another peer if its worker is lost',
     )
-    .option('--wait', 'with --durable: wait for the result and print it')
+    .addOption(new Option('--durable', "add the task to the peer's job queue and print its token").conflicts('stream'))
+    .option('--wait', 'with --durable, wait for the result and print it')
     .addOption(
-      new Option('--delay <seconds>', 'as --durable, and start the task after this time')
+      new Option('--delay <seconds>', 'delay before the task starts; implies --durable')
         .argParser(integer(0, 31_536_000))
         .implies({ durable: true }),
     )
     .addOption(
-      new Option('--attempts <number>', 'as --durable, with this number of attempts (default: 5)')
+      new Option('--attempts <number>', 'maximum number of attempts; implies --durable (default: 5)')
         .argParser(integer(1, 1_000))
         .implies({ durable: true }),
     )
-    .option('--json', 'print the result as JSON, even if it is text')
+    .option('--json', 'output as JSON, even if the result is a string')
     .addHelpText(
       'after',
       examples(

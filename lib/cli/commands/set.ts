@@ -5,12 +5,12 @@ import { type AskOptions, peerCommand, clientFor, examples, statePath } from '..
 /** Adds the command `set`: sets or deletes a key of a peer. */
 export function set(program: Command): void {
   peerCommand(program, 'set')
-    .description('set or delete a key of a peer, which all other peers can read')
-    .argument('<key>')
-    .argument('[value]', 'JSON; anything else is stored as text', jsonOrText)
-    .option('--ttl <seconds>', 'lifetime of the key', integer(1, 2 ** 31))
-    .option('--map <name>', 'change a shared map instead of the keys of the peer')
-    .addOption(new Option('--delete', 'delete the key instead').conflicts('ttl'))
+    .description("set or delete one of a peer's replicated keys")
+    .argument('<key>', 'key name')
+    .argument('[value]', 'new value, parsed as JSON if valid and otherwise stored as text', jsonOrText)
+    .option('--ttl <seconds>', 'time until the key expires', integer(1, 2 ** 31))
+    .option('--map <name>', "write to this shared map instead of the peer's own keys")
+    .addOption(new Option('--delete', 'delete the key').conflicts('ttl'))
     .addHelpText(
       'after',
       examples(

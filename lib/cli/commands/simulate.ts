@@ -16,17 +16,21 @@ const grownVariable = 'TELEPATHINE_LARGEST_HEAP'
 
 /** Options that only some scenarios have. */
 const special: Readonly<Record<string, readonly [flags: string, about: string, parse?: (text: string) => unknown]>> = {
-  watch: ['--watch', 'play the run in the terminal, in about 20 seconds'],
-  updates: ['--updates <n>', 'number of updates; overload: limit for each peer', whole(1)],
+  watch: ['--watch', 'replay the run in the terminal, which takes about 20 seconds'],
+  updates: ['--updates <n>', 'number of updates, or the per-peer limit in overload', whole(1)],
   crashes: ['--crashes <n>', 'number of crashes', whole(1)],
-  joins: ['--joins <n>', 'number of peers that join; churn: that join or leave', whole(1)],
-  seconds: ['--seconds <n>', 'duration of the measurement in virtual seconds', whole(1)],
-  pausing: ['--pausing <share>', 'share of the peers that stall at times', share],
-  count: ['--count <n>', 'number of seeds, beginning with --seed', whole(1)],
-  steps: ['--steps <n>', 'only the first steps', whole(0)],
-  without: ['--without <kinds>', 'skip these kinds of steps', (text) => text.split(',')],
+  joins: ['--joins <n>', 'number of joins, or joins plus departures in churn', whole(1)],
+  seconds: ['--seconds <n>', 'how long to measure, in virtual seconds', whole(1)],
+  pausing: ['--pausing <share>', 'fraction of peers that stall intermittently', share],
+  count: ['--count <n>', 'number of random seeds to run, starting from --seed', whole(1)],
+  steps: ['--steps <n>', 'run only the first <n> steps', whole(0)],
+  without: ['--without <kinds>', 'comma-separated step kinds to skip', (text) => text.split(',')],
   shrink: ['--shrink', 'search for a shorter run that still fails'],
-  beside: ['--beside <folder>', 'built package of another release for half of the peers', packageFolder],
+  beside: [
+    '--beside <folder>',
+    'run half of the peers on another release, using the built package in this directory',
+    packageFolder,
+  ],
 }
 
 interface Options extends Partial<Request['settings']> {
@@ -45,16 +49,16 @@ interface Options extends Partial<Request['settings']> {
 export function simulate(program: Command): void {
   const command = program
     .command('simulate')
-    .description('simulate a cluster on virtual time, with faults, measurements and checks')
+    .description('simulate a cluster in virtual time to measure it and test it under injected faults')
     .argument('[scenario]', 'scenario to run', scenarioName)
     .option('--peers <n>', 'number of peers', whole(2))
-    .option('--seed <n>', 'seed of the random numbers (default: 1)', whole(0))
-    .option('--loss <share>', 'share of lost datagrams, 0 to 1', share)
-    .option('--latency <least,most>', 'range of the latency in milliseconds', range)
-    .option('--svg <file>', 'write the curve as an SVG image; with --watch, the animated run')
-    .option('--json', 'print the result as JSON')
+    .option('--seed <n>', 'random seed (default: 1)', whole(0))
+    .option('--loss <share>', 'fraction of datagrams to drop, from 0 to 1', share)
+    .option('--latency <least,most>', 'minimum and maximum latency in milliseconds', range)
+    .option('--svg <file>', 'save a chart as an SVG file; with --watch, save an animation of the run')
+    .option('--json', 'output as JSON')
   for (const [name, [flags, about, parse]] of Object.entries(special)) {
-    const option = new Option(flags, `${scenariosWith(name)}: ${about}`)
+    const option = new Option(flags, `${about} (applies to ${scenariosWith(name)})`)
     command.addOption(parse === undefined ? option : option.argParser(parse))
   }
   const list = choices.map(({ name, about }) => `  ${name.padEnd(12)} ${about}`).join('\n')
@@ -106,7 +110,7 @@ function requestOf(command: Command, scenario: string, options: Options): Reques
     if (!(name in special) || known.includes(name)) continue
     command.error(`error: ${scenario} has no option '--${name}'; it is for ${scenariosWith(name)}`)
   }
-  if (options.watch && options.json) command.error('error: --watch prints text and --json one object; choose one')
+  if (options.watch && options.json) command.error('error: --watch cannot be combined with --json')
   const settings = {
     seed: options.seed ?? 1,
     peers: options.peers,
@@ -144,7 +148,7 @@ function whole(least: number): (text: string) => number {
   return (text) => {
     const value = Number(text)
     if (text.trim() !== '' && Number.isSafeInteger(value) && value >= least) return value
-    throw new InvalidArgumentError(`It must be an integer from ${least}.`)
+    throw new InvalidArgumentError(`It must be an integer of at least ${least}.`)
   }
 }
 
@@ -163,5 +167,5 @@ function range(text: string): readonly [number, number] {
   const [least, most, ...rest] = text.split(',').map((part) => (part.trim() === '' ? NaN : Number(part)))
   const isPair = least !== undefined && most !== undefined && rest.length === 0
   if (isPair && least >= 0 && most >= least && most < Infinity) return [least, most]
-  throw new InvalidArgumentError('It must be two numbers, the least and the most.')
+  throw new InvalidArgumentError('It must be a minimum and a maximum, such as 5,50.')
 }

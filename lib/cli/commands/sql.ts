@@ -6,8 +6,8 @@ import { print } from '../common/output.js'
 export function sql(program: Command): void {
   program
     .command('sql')
-    .description('print the SQL that creates or upgrades a queue on PostgreSQL, for your own migrations')
-    .argument('[name]', 'name of the queue', 'telepathine')
+    .description('print the SQL to create or upgrade a PostgreSQL queue, for use in your own migrations')
+    .argument('[name]', 'queue name', 'telepathine')
     .addHelpText('after', examples('sql app > create-queue.sql'))
     .action(async (name: string) => {
       const [{ settingsOf }, { schemaSql }] = await Promise.all([

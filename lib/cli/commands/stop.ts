@@ -8,9 +8,9 @@ import { follow, summarize } from '../common/rollout.js'
 export function stop(program: Command): void {
   peerCommand(program, 'stop')
     .description('stop a worker app on every peer')
-    .argument('<app>', 'apps/<folder>/<worker>')
-    .option('--timeout <seconds>', 'time to wait for the peers', integer(1, 86_400), 60)
-    .option('--json', 'print JSON')
+    .argument('<app>', 'app path (apps/<folder>/<worker>)')
+    .option('--timeout <seconds>', 'how long to wait for all peers', integer(1, 86_400), 60)
+    .option('--json', 'output as JSON')
     .addHelpText('after', examples('stop :1111 apps/wordcount/counter'))
     .action(async (address: PeerAddress, path: string, options: AskOptions & { timeout: number }) => {
       const app = appName(path)

@@ -9,10 +9,14 @@ interface TopOptions extends AskOptions {
 /** Adds the command `top`: shows the live state of a cluster. */
 export function top(program: Command): void {
   peerCommand(program, 'top')
-    .description('show the live state of a cluster, until q or Ctrl-C')
-    .option('--once', 'print the state once, as by default without a terminal')
-    .option('--json', 'print the state once as JSON')
-    .addHelpText('after', '\nKeys: q quits, the space bar pauses, arrows and page keys scroll the peers.')
+    .description('monitor a cluster live in the terminal')
+    .option('--once', 'print one snapshot and exit (default if stdout is not a terminal)')
+    .option('--json', 'print one snapshot as JSON and exit')
+    .addHelpText(
+      'after',
+      '\nPress q or Ctrl-C to quit, and Space to pause. Scroll the peer list with the\n' +
+        'arrow keys, Page Up and Page Down.',
+    )
     .addHelpText('after', examples('top :1111', 'top :1111 --once', 'top :1111 --json'))
     .action(async (address: PeerAddress, options: TopOptions) => {
       const { LiveView, showOnce } = await import('../top/view.js')

@@ -18,9 +18,14 @@ const answerSeconds = 15
 export function peerCommand(program: Command, name: string): Command {
   return program
     .command(name)
-    .argument('<host:port>', 'any peer that serves HTTP', routesAddress)
-    .addOption(new Option('--token <token>', 'access token of the peer').env('TELEPATHINE_TOKEN').argParser(trimmed))
-    .option('--answer-timeout <seconds>', 'time that the peer may stay silent', integer(1, 86_400), answerSeconds)
+    .argument('<host:port>', 'address of any peer that serves the HTTP API', routesAddress)
+    .addOption(new Option('--token <token>', 'access token').env('TELEPATHINE_TOKEN').argParser(trimmed))
+    .option(
+      '--answer-timeout <seconds>',
+      'how long to wait for an unresponsive peer',
+      integer(1, 86_400),
+      answerSeconds,
+    )
 }
 
 /** Removes blanks, which environment files often leave after a value. */

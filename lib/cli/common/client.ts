@@ -132,8 +132,10 @@ export class PeerClient {
   }
 
   #silent(hasBegun: boolean): Error {
-    const what = `${hasBegun ? `${this.name}: the answer has stopped` : 'no answer'} for ${this.#silenceMs / 1_000} s`
-    return new Error(`${what}: the peer stands still, or a firewall drops the packets; --answer-timeout waits longer`)
+    const what = `${hasBegun ? `${this.name}: the response stalled` : 'no response'} for ${this.#silenceMs / 1_000} s`
+    return new Error(
+      `${what}: the peer may be stalled or blocked by a firewall; increase --answer-timeout to wait longer`,
+    )
   }
 
   #refused(status: number, text: string): PeerRefusal {

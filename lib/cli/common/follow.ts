@@ -8,7 +8,7 @@ import { print, printJSON, warn } from './output.js'
 export interface Following {
   readonly name: 'hear' | 'know'
   readonly description: string
-  /** Subject of the pattern: `an event`. */
+  /** What the pattern matches: `event` or `key`. */
   readonly of: string
   /** Formats a line of text. */
   readonly show: (line: Line) => string
@@ -18,9 +18,9 @@ export interface Following {
 export function followCommand(program: Command, { name, description, of, show }: Following): Command {
   return peerCommand(program, name)
     .description(description)
-    .argument('[pattern]', `pattern of ${of}; * matches one part between colons, ** any number`, '**')
-    .option('--count <number>', 'stop after this number', integer(1, 2 ** 31))
-    .option('--json', 'print each as a line of JSON')
+    .argument('[pattern]', `${of} pattern; * matches one colon-separated segment, and ** matches any number`, '**')
+    .option('--count <number>', 'exit after this many matches (default: run until Ctrl-C)', integer(1, 2 ** 31))
+    .option('--json', 'output newline-delimited JSON')
     .action(async (address: PeerAddress, pattern: string, options: AskOptions & { count?: number }) => {
       const client = clientFor(address, options)
       const interrupted = interruption()

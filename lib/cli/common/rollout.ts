@@ -43,7 +43,8 @@ export async function follow(
   for (;;) {
     if (interrupted.aborted) throw new Error('interrupted; the peers continue without this command')
     const info = (await client.ask(`/apps/${app}`)) as AppInfo
-    if (info.want.order !== order) throw new Error(`another order for ${app} has replaced this one: ${info.want.order}`)
+    if (info.want.order !== order)
+      throw new Error(`another start or stop request for ${app} has replaced this one: ${info.want.order}`)
     const followers = wanted === 'running' ? info.chosen : Object.keys(info.peers)
     const ends = followers.map((peer) => [peer, info.peers[peer]] as const)
     const settled = ends.filter(([, standing]) => standing?.order === order && isSettled(standing.state, wanted))

@@ -16,11 +16,11 @@ export interface JoinOptions {
 /** Adds the options with which a command joins a cluster. */
 export function addJoinOptions(command: Command): Command {
   return configurable(command)
-    .option('--seed <host:port>', 'address of another peer, tried until it answers (can be repeated)', repeatable)
-    .option('--address <host>', 'address of this machine for other peers, or auto (default: 127.0.0.1)')
-    .option('--port <number>', 'port for TCP and UDP; 0 selects a free one', integer(0, 65_535), 0)
-    .option('--cluster <name>', 'name of the cluster; peers connect only within it')
-    .option('--network <key>', 'key of a closed cluster (can be repeated: the first encrypts, all decrypt)', repeatable)
+    .option('--seed <host:port>', 'peer to join, retried until it responds (repeatable)', repeatable)
+    .option('--address <host>', 'address to advertise to other peers, or "auto" to detect it (default: 127.0.0.1)')
+    .option('--port <number>', 'TCP and UDP port; 0 picks a free port', integer(0, 65_535), 0)
+    .option('--cluster <name>', 'cluster name; peers only connect if their cluster names match')
+    .option('--network <key>', 'network key (repeatable: the first key encrypts, and any key can decrypt)', repeatable)
 }
 
 /** Starts a peer. Its information is logged after `started`, so a command that fails to start prints only why. */

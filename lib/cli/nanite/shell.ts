@@ -70,7 +70,7 @@ export async function runShell(mapper: Mapper, streams: ShellStreams): Promise<v
     return done(null, [servicesOf(mapper).filter((service) => service.startsWith(typed)), typed])
   }
   repl.defineCommand('agents', {
-    help: 'Show the agents in reach',
+    help: 'List the reachable agents',
     action() {
       output.write(tableOf(mapper))
       this.displayPrompt()

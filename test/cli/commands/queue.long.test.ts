@@ -121,7 +121,7 @@ t.test('the jobs of a name are listed by state, and cancelled', async (t) => {
   const { next } = JSON.parse(json.stdout) as { next: string }
   t.equal(first.stdout.split('\n').at(-2), `more: --from ${next}`)
   t.equal((await run('later', '--state', 'delayed', '--from', next)).stdout.split('\n').length, 3, 'the last job')
-  t.strictSame(nameless, { code: 1, stdout: '', stderr: 'telepathine: the name of the jobs is missing\n' })
+  t.strictSame(nameless, { code: 1, stdout: '', stderr: 'telepathine: missing job name; add it after <host:port>\n' })
   t.match(stateless, { code: 1, stderr: 'telepathine: --from needs --state\n' })
   t.match(await run('--discard', token), { code: 0 })
   await t.rejects(work.outcome(token), { code: 'ERR_ABORTED' })
@@ -231,7 +231,7 @@ t.test('the command says that a peer of 1.3.0 is too old', async (t) => {
   const job = await new old.Dispatcher(peer, { queue }).enqueue('mail')
   const run = (...args: string[]) => telepathine(t, ['queue', peer.name, ...args])
   t.match(await Promise.all([run('mail'), run('--job', job), run('mail', '--discard-all')]), [
-    { code: 0, stdout: /^TOKEN/, stderr: /oldest come first.* too old/ },
+    { code: 0, stdout: /^TOKEN/, stderr: /listing oldest first.* too old/ },
     { code: 1, stderr: /too old for --job/ },
     { code: 1, stderr: /too old for --discard-all/ },
   ])

@@ -58,12 +58,12 @@ t.test('without a scenario it names them all', async (t) => {
 for (const [args, said] of [
   [['nothing'], 'nothing'],
   [['idle', '--peers', 'many'], 'many'],
-  [['idle', '--latency', '3,1'], 'the least and the most'],
+  [['idle', '--latency', '3,1'], 'a minimum and a maximum'],
   [['idle', '--updates', '3'], `idle has no option '--updates'`],
   [['idle', '--watch'], `idle has no option '--watch'; it is for converge, crash, join, partition`],
   [['gray', '--watch'], `gray has no option '--watch'`],
   [['--watch'], '--watch needs a scenario: converge, crash, join, partition'],
-  [['converge', '--watch', '--json'], 'choose one'],
+  [['converge', '--watch', '--json'], 'cannot be combined'],
   [['idle', 'crash'], 'too many arguments'],
   [['chaos', '--beside', 'nowhere'], 'folder of a built package'],
 ] as const) {

@@ -14,7 +14,7 @@ async function clientOf(t: Test, listener: RequestListener, silenceMs = 30): Pro
 }
 
 t.test('a request fails if the peer does not begin or finish its answer', async (t) => {
-  const remedy = /for 0.03 s: the peer stands still.*--answer-timeout/
+  const remedy = /for 0.03 s: the peer may be stalled.*--answer-timeout/
   const mute = await clientOf(t, () => undefined)
   await t.rejects(mute.ask('/peers'), remedy)
   await t.rejects(mute.ask('/state/a', { method: 'PUT', json: 'x'.repeat(100_000) }), remedy)
