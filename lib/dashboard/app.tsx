@@ -42,33 +42,33 @@ export function App({ feed }: { readonly feed: Feed }) {
       {view === 'work' && <Work />}
       {view === 'queues' && <Queues query={new URLSearchParams(query)} />}
       <Details />
-      <dialog ref={help} aria-label="Keyboard">
-        <h2>Keyboard</h2>
+      <dialog ref={help} aria-label="Keyboard shortcuts">
+        <h2>Keyboard shortcuts</h2>
         <dl>
           <dt>
             <kbd>1</kbd> … <kbd>5</kbd>
           </dt>
-          <dd>cluster, state, events, work, queues (if the peer has a queue)</dd>
+          <dd>Go to Cluster, State, Events, Work or Queues (if the peer has a queue)</dd>
           <dt>
             <kbd>/</kbd>
           </dt>
-          <dd>search</dd>
+          <dd>Search</dd>
           <dt>
             <kbd>↑</kbd> <kbd>↓</kbd>
           </dt>
-          <dd>select a row</dd>
+          <dd>Select a row</dd>
           <dt>
             <kbd>p</kbd>
           </dt>
-          <dd>pause the events</dd>
+          <dd>Pause or resume events</dd>
           <dt>
             <kbd>t</kbd>
           </dt>
-          <dd>theme: system, light, dark</dd>
+          <dd>Switch theme (system, light, dark)</dd>
           <dt>
             <kbd>Esc</kbd>
           </dt>
-          <dd>close</dd>
+          <dd>Close</dd>
         </dl>
         <form method="dialog">
           <button type="submit">Close</button>
@@ -117,7 +117,7 @@ function Header({ view }: { readonly view: string }) {
           class="theme"
           onClick={() => setTheme(nextTheme())}
           aria-label={`Theme: ${theme}`}
-          title="theme (t)"
+          title="Switch theme (t)"
         >
           {{ auto: '◐', light: '○', dark: '●' }[theme]}
         </button>

@@ -180,7 +180,7 @@ t.test('the page shows changes of three peers', async (t) => {
   await page.keyboard.press('4')
   await shows(page, '.work .row', 'sum')
   await page.getByLabel('service', { exact: true }).fill('sum')
-  await page.getByLabel('task: JSON or text').fill('41')
+  await page.getByLabel('input: JSON or text').fill('41')
   await page.getByRole('button', { name: 'Send' }).click()
   await shows(page, 'output', '42')
   await shows(page, '.work .row', b.name)
@@ -196,7 +196,7 @@ t.test('the page shows changes of three peers', async (t) => {
 t.test('a page of a private peer reads and writes with the token', async (t) => {
   const a = await served(t, { http: { token: 'long-secret', private: true } })
   const { page, found } = await open(t, a)
-  await shows(page, '.unlock', 'This page needs the token.')
+  await shows(page, '.unlock', 'Access token required.')
   await page.getByLabel('Token').fill('wrong-secret')
   await page.keyboard.press('Enter')
   await shows(page, '.unlock', 'Wrong token.')
@@ -205,7 +205,7 @@ t.test('a page of a private peer reads and writes with the token', async (t) => 
   await page.keyboard.press('Enter')
   await shows(page, '.health', 'This peer is alone')
   await page.keyboard.press('2')
-  await page.getByLabel('key of this peer').fill('a/b ..')
+  await page.getByLabel('key on this peer').fill('a/b ..')
   await page.getByLabel('value: JSON or text').fill('[1, 2]')
   await page.getByRole('button', { name: 'Set', exact: true }).click()
   await shows(page, '.keys .row', '[1,2]')
@@ -218,7 +218,7 @@ t.test('a page of a private peer reads and writes with the token', async (t) => 
   await page.getByRole('button', { name: 'Say', exact: true }).click()
   await shows(page, '.events .row', 'hello')
   await page.getByRole('button', { name: 'Lock', exact: true }).click()
-  await shows(page, '.unlock', 'This page needs the token.')
+  await shows(page, '.unlock', 'Access token required.')
   t.strictSame(found, [])
 })
 
@@ -235,7 +235,7 @@ t.test('the state view shows maps, presence lists and counters, and sets keys of
   await owner.selectOption('map settings')
   await page.getByRole('button', { name: 'mode' }).click()
   await shows(page, 'aside.value', `set by ${a.name}`)
-  await page.getByPlaceholder('key of map settings').fill('banner')
+  await page.getByPlaceholder('key in map settings').fill('banner')
   await page.getByPlaceholder('value: JSON or text').fill('[1]')
   await page.getByRole('button', { name: 'Set', exact: true }).click()
   await shows(page, '.keys .row', 'banner')
@@ -333,9 +333,9 @@ t.test('the queues view shows the progress of running jobs, and cancels and paus
   const { page, found } = await open(t, a)
   await page.getByRole('link', { name: 'queues' }).click()
   await page.getByRole('button', { name: 'report' }).click()
-  await shows(page, '.value', 'At most 0.5 of these jobs begin in a second.')
+  await shows(page, '.value', 'Rate limit: 0.5 jobs per second.')
   const button = (name: string) => page.getByRole('form', { name }).getByRole('button').click()
-  await button('Pause jobs of report')
+  await button('Pause report jobs')
   await shows(page, '.queues .row', 'reportpaused')
   t.match(await work.queues(), [{ isPaused: true }])
   let report = (_: unknown): unknown => undefined
@@ -349,7 +349,7 @@ t.test('the queues view shows the progress of running jobs, and cancels and paus
       }),
     { durable: true },
   )
-  await button('Resume jobs of report')
+  await button('Resume report jobs')
   await page.getByRole('button', { name: /^running/ }).click()
   await shows(page, '.letters li', `1progress {"percent":40}${token} from ${a.name}`)
   await shows(page, '.letters li', `attempt 1 of 5 on ${a.name}`)
@@ -400,7 +400,7 @@ t.test('the queues view lists jobs in pages, shows stacks and throughput, and re
   t.match(await page.locator('.letters pre').first().innerText(), /^RangeError: no such address\n +at sendMail/)
   t.strictSame(await flaws(page), [])
   isWell = true
-  await page.getByRole('form', { name: 'Retry all of mail' }).getByRole('button').click()
+  await page.getByRole('form', { name: 'Retry all mail dead letters' }).getByRole('button').click()
   await shows(page, '.value', 'No dead letters.')
   await t.resolves(Promise.all(tokens.map((token) => work.outcome(token))))
   t.strictSame(found, [])
@@ -447,11 +447,11 @@ t.test("the page answers an operator's five questions on PostgreSQL", { skip: no
   await shows(page, '.health.warn', 'report?a&b has 1 waiting job and no worker in this cluster.')
   await Promise.all(Array.from({ length: 120 }, () => run({ fault: 'mailbox is full' })))
   const newest = await run({ fault: '<img src=x> password has expired' })
-  await shows(page, '.figures', /Dead letters121 No worker in this cluster1 waitingOldest due job\d+.(s|min) report/)
+  await shows(page, '.figures', /Dead letters121 Unserved jobs1 waitingOldest due job\d+.(s|min) report/)
   t.equal((await ask(a, '/readyz')).status, 200)
   await inspect('front')
   await click('link', /^Oldest due job/)
-  await shows(page, '.jobs', /No peer of this cluster serves this name.*"March"/)
+  await shows(page, '.jobs', /No peer in this cluster serves this job name.*"March"/)
   await inspect('unserved')
   await page.goBack()
 
@@ -459,7 +459,7 @@ t.test("the page answers an operator's five questions on PostgreSQL", { skip: no
   await click('link', 'mail has 121 dead letters.')
   await shows(page, '.letters li:first-child', `<img src=x> password has expired"}${newest}`)
   t.match(await page.locator('.letters pre').first().innerText(), /^Error: <img src=x> password.*\n +at sendMail/)
-  await shows(page, '.pages', 'newest first; there are more')
+  await shows(page, '.pages', 'newest first (more available)')
   await inspect('dead')
 
   // What became of this job?
@@ -469,7 +469,7 @@ t.test("the page answers an operator's five questions on PostgreSQL", { skip: no
     await shows(page, '.jobs', text)
   }
   await search(done, /State: done, in mail.*"<b>sent<\/b>".*1 attempt/)
-  await search(await run({ fault: 'no credit' }, 'sms'), /State: dead, in sms.*no credit.*the option stacks: true/)
+  await search(await run({ fault: 'no credit' }, 'sms'), /State: dead, in sms.*no credit.*set stacks: true/)
   await inspect('job')
   await click('button', 'Discard')
   await shows(page, '.jobs', /State: failed.*the job was discarded/)
@@ -481,7 +481,7 @@ t.test("the page answers an operator's five questions on PostgreSQL", { skip: no
   await click('button', 'mail')
   await click('button', 'finished')
   await shows(page, '.jobs', `1 worker: ${b.name}`)
-  await shows(page, '.jobs', `among the newest 10,000 of all names are listed.done "<b>sent</b>"${done}`)
+  await shows(page, '.jobs', `the newest 10,000 outcomes across all job names are searched.done "<b>sent</b>"${done}`)
   await inspect('finished')
 
   // How do I clean up?
@@ -513,7 +513,7 @@ t.test('the queues view warns of a peer that serves the same name from another q
   }
   const { page } = await open(t, a)
   await page.getByRole('link', { name: 'queues' }).click()
-  await t.resolves(shows(page, '.lost', `Another queue serves mail on ${b.name}.`))
+  await t.resolves(shows(page, '.lost', `A different queue is used for mail on ${b.name}.`))
 })
 
 t.test('without lists in the engine, the queues view shows the newest dead letters', async (t) => {
@@ -570,7 +570,7 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
   )
   await shows(page, '.queues .c-dead', '2')
   await page.getByRole('button', { name: 'mail/send' }).click()
-  await shows(page, '.value', 'Read-only without the token')
+  await shows(page, '.value', 'This page is read-only. Click Unlock')
   t.equal(await page.locator('.letters').count(), 0, 'dead letters need the token')
 
   await page.getByRole('button', { name: 'Unlock' }).click()
@@ -599,7 +599,7 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
   await t.rejects(work.outcome(two), { code: 'ERR_ABORTED' })
 
   queue.engine.depths = () => Promise.reject(new Error('the server is gone'))
-  await shows(page, '.lost', 'The queue does not answer. The figures are ')
+  await shows(page, '.lost', 'The queue is not responding. The data is ')
   t.strictSame(await cells('report'), ['report', '0', '1', '0', '0', '0', '0', ''], 'as it was')
   await work.stop()
   await shows(page, '.empty', 'This peer has no queue.')
@@ -621,7 +621,7 @@ t.test('the page has no forms until the user enters the token', async (t) => {
     await page.locator('main.single').waitFor()
     t.equal(await page.locator('form.act').count(), 0)
   }
-  await shows(page, '.hint', 'Read-only without the token')
+  await shows(page, '.hint', 'This page is read-only. Click Unlock')
   await page.getByRole('button', { name: 'Unlock' }).click()
   await page.getByLabel('Token').fill('wrong-secret')
   await page.keyboard.press('Enter')

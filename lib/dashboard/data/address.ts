@@ -18,8 +18,8 @@ export async function findProblem(): Promise<string> {
     // only the peer answers with 405, so ordinary requests reach it
     if (answer.status === 405) return 'A proxy between this page and the peer does not forward WebSockets.'
     const { error } = (await answer.json()) as { error?: { message?: string } }
-    return `The peer refuses this page: ${error?.message ?? `status ${answer.status}`}.`
+    return `The peer rejected the connection: ${error?.message ?? `status ${answer.status}`}.`
   } catch {
-    return 'The peer does not answer.'
+    return 'The peer is not responding.'
   }
 }

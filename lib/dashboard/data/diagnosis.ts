@@ -54,7 +54,7 @@ export function diagnose(
   const known = peers.filter(({ state }) => state !== 'left')
   const lines = [
     ...refusals.slice(0, sentencesMax).map(({ key, reason }) => {
-      return `Seed ${visible(key)} refuses this peer: ${visible(reason)}.`
+      return `Seed ${visible(key)} rejected this peer: ${visible(reason)}.`
     }),
     ...deadLines(known, dead),
     ...problemLines(self, problems),
@@ -64,7 +64,7 @@ export function diagnose(
       .flatMap(({ key, state, muteSince }) => {
         // peers of earlier releases do not send `muteSince`
         if (state !== 'alive' || !muteSince) return []
-        return `${visible(key)} has not answered on its connection since ${clock(muteSince)}.`
+        return `${visible(key)} has not responded on its connection since ${clock(muteSince)}.`
       })
       .slice(0, sentencesMax),
     ...selfLines(self, rumours),
@@ -91,7 +91,7 @@ function deadLines(known: readonly PeerRow[], dead: readonly PeerRow[]): string[
   const names = some(dead.map(({ key }) => visible(key)))
   const lines = [`${dead.length} of ${plural(known.length, 'peer')} dead: ${names}.`]
   if (dead.length * 2 >= known.length) {
-    lines.push('At least half of the cluster is gone. This peer may be in the minority of a partition.')
+    lines.push('At least half of the cluster is unreachable. This peer may be on the minority side of a partition.')
   }
   const hosts = new Map<string, PeerRow[]>()
   for (const peer of known) hosts.set(hostOf(peer.key), [...(hosts.get(hostOf(peer.key)) ?? []), peer])
@@ -104,7 +104,7 @@ function deadLines(known: readonly PeerRow[], dead: readonly PeerRow[]): string[
   const isLarge = group.length >= Math.max(groupMin, known.length * groupShareMin)
   if (first && isLarge && deadHosts.length === 0) {
     const when = `within ${groupMs / 1_000} s, at ${clock(first.since)}`
-    lines.push(`${group.length} peers failed ${when}: a partition or a shared fault.`)
+    lines.push(`${group.length} peers failed ${when}, which suggests a network partition or a common cause.`)
   }
   return lines
 }

@@ -42,7 +42,7 @@ export function troubledOf(rows: readonly QueueRow[]): { dead: QueueRow[]; unser
 export function queueFindings(queue: QueueState | null, rows: readonly QueueRow[]): QueueFinding[] {
   const { dead, unserved } = troubledOf(rows)
   return [
-    ...(queue?.silentSince ? [{ text: 'The queue does not answer.', link: queuesLink() }] : []),
+    ...(queue?.silentSince ? [{ text: 'The queue is not responding.', link: queuesLink() }] : []),
     ...findingsOf(
       unserved,
       'waiting',
@@ -60,5 +60,8 @@ function findingsOf(rows: readonly QueueRow[], state: Counted, one: string, many
     link: queuesLink({ name: row.key, state }),
   }))
   if (named === rows) return findings
-  return [...findings, { text: `${count(rows.length - named.length)} more names have ${many}.`, link: queuesLink() }]
+  return [
+    ...findings,
+    { text: `${count(rows.length - named.length)} more job names have ${many}.`, link: queuesLink() },
+  ]
 }

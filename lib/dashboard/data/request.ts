@@ -22,7 +22,7 @@ export async function request(feed: Feed, method: string, path: string, json?: u
     const text = (await answer.text()).trim()
     return { isOk: answer.ok, text: answer.ok ? text || 'done' : errorOf(text) || `status ${answer.status}` }
   } catch {
-    return { isOk: false, text: 'the peer did not answer' }
+    return { isOk: false, text: 'no response from the peer' }
   }
 }
 

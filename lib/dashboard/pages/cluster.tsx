@@ -18,7 +18,7 @@ export function Cluster() {
         <Figures />
         <QueueFigures />
       </div>
-      <Panel title="Ring" className="ring-panel" note="each peer observes the ones before it">
+      <Panel title="Ring" className="ring-panel" note="each peer monitors its predecessors">
         <Ring />
       </Panel>
       <Panel title="Peers" className="peers-panel">
@@ -89,7 +89,7 @@ function QueueFigures() {
     .filter(({ oldestDueAt }) => oldestDueAt)
     .sort((a, b) => (a.oldestDueAt ?? 0) - (b.oldestDueAt ?? 0))
   const linkTo = (row: QueueRow | undefined, state: string): string => queuesLink(row && { name: row.key, state })
-  const unknown = { value: '–', note: 'not on this engine' }
+  const unknown = { value: '–', note: 'not reported by this engine' }
   const noAge = rows.some(({ delayed }) => delayed === null) ? unknown : { value: 'none' }
   return (
     <dl class="figures">
@@ -99,7 +99,7 @@ function QueueFigures() {
         {...(rows.some((row) => row.dead === null) ? unknown : { value: totalOf(dead, 'dead') })}
       />
       <Figure
-        name="No worker in this cluster"
+        name="Unserved jobs"
         link={linkTo(unserved[0], 'waiting')}
         value={totalOf(unserved, 'waiting')}
         note="waiting"

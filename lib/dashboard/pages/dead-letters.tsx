@@ -53,8 +53,9 @@ export function NewestDeadLetters({ row: { key: name, dead } }: { readonly row: 
 }
 
 function cutOf(listed: number, dead: number | null): string {
-  if (dead !== null) return listed < dead ? `The newest ${listed} of ${count(dead)}; this engine has no pages. ` : ''
-  return listed < lettersMax ? '' : `The newest ${listed} among up to 10,000; there may be more. `
+  if (dead !== null)
+    return listed < dead ? `Showing the newest ${listed} of ${count(dead)}. This engine can't paginate. ` : ''
+  return listed < lettersMax ? '' : `Showing the newest ${listed} of up to 10,000 scanned. There may be more. `
 }
 
 /** Which dead letters of a name to discard. */

@@ -57,7 +57,7 @@ export function Details() {
           <span class="faint">{date(peer.incarnation)}</span>
         </dd>
         <dt>Log</dt>
-        <dd>known up to version {count(peer.version)}</dd>
+        <dd>received up to version {count(peer.version)}</dd>
         <dt>Keys</dt>
         <dd>
           {peer.keys === null ? '…' : count(peer.keys)}, {bytes(peer.bytes)}{' '}
@@ -67,7 +67,7 @@ export function Details() {
         </dd>
         {services.length > 0 && (
           <>
-            <dt>Serves</dt>
+            <dt>Services</dt>
             <dd>
               <ul>
                 {services.map(({ key, service }) => (
@@ -89,10 +89,10 @@ export function Details() {
         )}
         {!isSelf && addressPattern.test(peer.key) && (
           <>
-            <dt>Its own view</dt>
+            <dt>Dashboard</dt>
             <dd>
               <a href={`http://${peer.key}/`} rel="noreferrer" target="_blank">
-                dashboard, if it has one
+                open (if enabled on that peer)
               </a>
             </dd>
           </>

@@ -29,7 +29,7 @@ export function Disputes() {
     <Panel
       title="Suspicions"
       className="disputes"
-      note={disputes.length === 0 ? undefined : open === 0 ? 'all agree' : `${plural(open, 'peer')} in dispute`}
+      note={disputes.length === 0 ? undefined : open === 0 ? 'no disputes' : `${plural(open, 'peer')} in dispute`}
     >
       <div class="scroll" tabIndex={0} role="region" aria-label="List of suspicions">
         {disputes.length === 0 && <p class="empty">No suspicions in the last minute.</p>}
@@ -57,12 +57,12 @@ function DisputeItem({ about, peer, rumours, isOpen, now }: Dispute & { readonly
         {peer ? (
           <>
             {' '}
-            here <State of={peer.state} />
+            seen as <State of={peer.state} />
           </>
         ) : (
-          <span class="faint"> unknown here</span>
+          <span class="faint"> unknown to this peer</span>
         )}
-        {!isOpen && rumours.some(({ verdict }) => verdict !== 'alive') && <span class="faint"> · agreed</span>}
+        {!isOpen && rumours.some(({ verdict }) => verdict !== 'alive') && <span class="faint"> · undisputed</span>}
       </div>
       <ul>
         <Opinion verdict="dead" among={rumours} now={now} />

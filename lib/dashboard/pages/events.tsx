@@ -95,11 +95,11 @@ export function Events({
           </span>
         </div>
         <List
-          label="Events, the latest first"
+          label="Events, newest first"
           className="events"
           {...{ columns, rows }}
           keyOf={({ id }) => String(id)}
-          empty={kinds.length === 0 ? 'No kind selected.' : 'No events since this page was opened.'}
+          empty={kinds.length === 0 ? 'Select at least one event kind.' : 'No events since this page was opened.'}
         />
         <SayForm />
       </Panel>

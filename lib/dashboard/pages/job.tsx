@@ -21,7 +21,7 @@ export function JobSearch() {
       <input
         name="job"
         class="search"
-        placeholder="token of a job"
+        placeholder="Job token"
         aria-label="Find a job"
         autocomplete="off"
         autocapitalize="off"
@@ -36,7 +36,7 @@ export function JobSearch() {
 export function OneJob({ token, close }: { readonly token: string; readonly close: () => void }) {
   const { mayWrite, why } = useWriteAccess()
   return (
-    <aside class="value jobs" aria-label="One job">
+    <aside class="value jobs" aria-label="Job details">
       <header>
         <h2>
           <Text of={token} className="mono" />
@@ -88,7 +88,7 @@ function Status({ token }: { readonly token: string }) {
         )}
       </p>
       {state === 'unknown' ? (
-        <p>This job waits or does not exist. RabbitMQ cannot look up a job that waits.</p>
+        <p>This job is either waiting or doesn't exist. RabbitMQ can't look up waiting jobs.</p>
       ) : (
         <ul class="letters">
           <JobItem key={state} job={job} isOpen reload={reload} />

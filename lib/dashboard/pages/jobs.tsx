@@ -35,14 +35,14 @@ export function Jobs({
   const [cleanups, setCleanups] = useState(0)
   const state = jobStates.find((each) => each === wanted) ?? first
   return (
-    <aside class="value jobs" aria-label="Jobs of one name">
+    <aside class="value jobs" aria-label="Jobs with the selected name">
       <header>
         <h2>
           <Text of={name} className="mono" />
         </h2>
         <Form
           label={isPaused ? 'Resume' : 'Pause'}
-          about={`jobs of ${name}`}
+          about={`${name} jobs`}
           act={act('PUT', pathOf('queues', name), { isPaused: !isPaused })}
         >
           {null}
@@ -54,7 +54,7 @@ export function Jobs({
       <p class={row.isUnserved ? 'bad' : ''}>
         {workers === 0 ? (
           <>
-            No peer of this cluster serves this name with <code>durable: true</code>.
+            No peer in this cluster serves this job name with <code>durable: true</code>.
           </>
         ) : (
           <>
@@ -63,13 +63,13 @@ export function Jobs({
           </>
         )}
       </p>
-      {perSecond !== null && <p>At most {count(perSecond)} of these jobs begin in a second.</p>}
+      {perSecond !== null && <p>Rate limit: {plural(perSecond, 'job')} per second.</p>}
       <Throughput name={name} />
       {!mayWrite ? (
         <p class="faint">Jobs contain private data. {why}</p>
       ) : (
         <>
-          <div class="kinds" role="group" aria-label="State of the jobs">
+          <div class="kinds" role="group" aria-label="Job state">
             {jobStates.map((each) => (
               <button
                 key={each}
@@ -86,7 +86,7 @@ export function Jobs({
           {state === 'dead' && (
             <div class="bulk">
               {row.dead !== 0 && (
-                <Form label="Retry all" about={`of ${name}`} act={act('POST', '/retries', { name })}>
+                <Form label="Retry all" about={`${name} dead letters`} act={act('POST', '/retries', { name })}>
                   {null}
                 </Form>
               )}
@@ -124,7 +124,7 @@ function Pages({ row, state }: { readonly row: QueueRow; readonly state: JobStat
         </p>
       )}
       {page && 'among' in page && (
-        <p class="faint">Only outcomes among the newest {count(page.among)} of all names are listed.</p>
+        <p class="faint">Only the newest {count(page.among)} outcomes across all job names are searched.</p>
       )}
       {(starts.length > 0 || next !== undefined) && (
         <nav class="pages" aria-label="Pages">
@@ -134,7 +134,7 @@ function Pages({ row, state }: { readonly row: QueueRow; readonly state: JobStat
           <span>
             page {starts.length + 1}
             {state === 'dead' && ', newest first'}
-            {next !== undefined && '; there are more'}
+            {next !== undefined && ' (more available)'}
           </span>
           <button
             type="button"
@@ -148,7 +148,7 @@ function Pages({ row, state }: { readonly row: QueueRow; readonly state: JobStat
       {page === undefined ? (
         <p class="faint">…</p>
       ) : page.jobs.length === 0 && next !== undefined ? (
-        <p>This part of the queue has only jobs of other names.</p>
+        <p>No matching jobs in this part of the queue. Click Next to keep looking.</p>
       ) : (
         <JobList jobs={page.jobs} state={state} reload={reload} />
       )}

@@ -28,7 +28,7 @@ export function Peers() {
             <button type="button" class="plain">
               <Text of={key} />
             </button>
-            {key === self?.name && <span class="tag">this</span>}
+            {key === self?.name && <span class="tag">self</span>}
           </>
         ),
       },
@@ -38,7 +38,7 @@ export function Peers() {
         by: ({ phi }) => phi ?? -1,
         cell: ({ phi }) => <Phi phi={phi} max={self?.phiThreshold} />,
       },
-      { id: 'since', title: 'For', cell: ({ since }) => span(now - since), by: ({ since }) => -since },
+      { id: 'since', title: 'Duration', cell: ({ since }) => span(now - since), by: ({ since }) => -since },
       {
         id: 'keys',
         title: 'Keys',
@@ -46,7 +46,7 @@ export function Peers() {
         by: ({ keys }) => keys ?? -1,
       },
       { id: 'bytes', title: 'Size', cell: (peer) => bytes(peer.bytes), by: (peer) => peer.bytes },
-      { id: 'version', title: 'Log', cell: ({ version }) => count(version), by: ({ version }) => version },
+      { id: 'version', title: 'Version', cell: ({ version }) => count(version), by: ({ version }) => version },
       { id: 'metadata', title: 'Metadata', cell: ({ metadata }) => <Text of={metadata} className="mono" /> },
     ],
     [self, now],
@@ -88,7 +88,7 @@ export function Peers() {
 export function Phi({ phi, max = 8 }: { readonly phi: number | null; readonly max?: number | undefined }) {
   if (phi === null)
     return (
-      <span class="faint" title="observed by other peers">
+      <span class="faint" title="Monitored by other peers">
         –
       </span>
     )

@@ -33,7 +33,7 @@ export function Queues({ query }: { readonly query: URLSearchParams }) {
       : queue.silentSince === null
         ? 'No jobs yet.'
         : 'No data from the queue yet.'
-  const all = plural(rows.length + (queue?.more ?? 0), 'name')
+  const all = plural(rows.length + (queue?.more ?? 0), 'job name')
   return (
     <main class="single">
       <Panel title="Queues" note={queue?.more ? `${count(rows.length)} of ${all}` : all}>
@@ -58,8 +58,8 @@ export function Queues({ query }: { readonly query: URLSearchParams }) {
         </div>
         <Schedules />
         <p class="hint faint">
-          Updated once a second. A dash means that the queue engine does not report the figure, and a plus that there
-          may be more.
+          Updated every second. A dash means that the queue engine doesn't report the value. A plus sign means that the
+          actual count may be higher.
         </p>
       </Panel>
     </main>
@@ -74,7 +74,7 @@ function QueueAlert() {
   const age = span(now - silentSince)
   return (
     <p class="lost">
-      <span role="alert">The queue does not answer.</span> The figures are {age} old.
+      <span role="alert">The queue is not responding.</span> The data is {age} old.
     </p>
   )
 }
@@ -86,8 +86,8 @@ function OtherQueues({ rows }: { readonly rows: readonly QueueRow[] }) {
   const peers = new Set(split.flatMap(({ otherQueues = '' }) => otherQueues.split(', ')))
   return (
     <p class="lost" role="alert">
-      Another queue serves <Text of={some(split.map(({ key }) => key))} /> on <Text of={some([...peers])} />. Each queue
-      has its own jobs, schedules and leaders: let all peers open the same one.
+      A different queue is used for <Text of={some(split.map(({ key }) => key))} /> on <Text of={some([...peers])} />.
+      Each queue has its own jobs, schedules and leaders, so configure all peers to use the same one.
     </p>
   )
 }
@@ -139,7 +139,7 @@ function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>, now: num
     },
     {
       id: 'trail',
-      title: 'Waiting, recent',
+      title: 'Backlog trend',
       cell: ({ key }) => <Sparkline values={history.get(key)?.map(([, waiting]) => waiting) ?? []} />,
     },
   ]
@@ -159,7 +159,7 @@ function Sparkline({ values }: { readonly values: readonly number[] }) {
       viewBox={`0 0 ${width} ${height}`}
       preserveAspectRatio="none"
       role="img"
-      aria-label={`at most ${count(most)}`}
+      aria-label={`Peak: ${count(most)} waiting`}
     >
       <polyline points={points.join(' ')} />
     </svg>

@@ -23,7 +23,11 @@ function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; re
   const act = useActions(reload)
   const now = useNow()
   const { name, id = name, when, timeZone, isPaused, nextAt, lastAt, lastOutcome, lastError } = schedule
-  const next = isPaused ? 'paused' : nextAt === undefined ? 'over' : `next in ${span(nextAt - now)}, ${date(nextAt)}`
+  const next = isPaused
+    ? 'paused'
+    : nextAt === undefined
+      ? 'no more runs'
+      : `next run in ${span(nextAt - now)}, ${date(nextAt)}`
   return (
     <li>
       <p>
@@ -41,7 +45,7 @@ function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; re
         {next}
         {lastAt !== undefined && (
           <>
-            ; last {span(now - lastAt)} ago: {lastOutcome ?? 'no outcome yet'}
+            ; last run {span(now - lastAt)} ago: {lastOutcome ?? 'no outcome yet'}
           </>
         )}
         {lastError && (

@@ -59,10 +59,10 @@ export function StateView({
       { id: 'bytes', title: 'Size', cell: (row) => (row.bytes === 0 ? '' : bytes(row.bytes)), by: (row) => row.bytes },
       {
         id: 'ends',
-        title: 'Ends in',
+        title: 'TTL',
         by: ({ expiresAt }) => expiresAt ?? Infinity,
         cell: ({ expiresAt, bytes: size }) =>
-          expiresAt !== null ? span(expiresAt - now) : size > 0 && <span class="faint">never</span>,
+          expiresAt !== null ? span(expiresAt - now) : size > 0 && <span class="faint">none</span>,
       },
     ],
     [now],
@@ -75,7 +75,7 @@ export function StateView({
   const { found } = feed
   return (
     <main class="single">
-      <Panel title="State" note={found === undefined ? 'searching …' : shownOf(rows.length, found)}>
+      <Panel title="State" note={found === undefined ? 'searching…' : shownOf(rows.length, found)}>
         <div class="bar">
           <input
             type="search"
@@ -90,16 +90,16 @@ export function StateView({
             value={peer}
             onChange={({ currentTarget }) => change({ ...query, peer: currentTarget.value })}
           >
-            <option value="">all keys</option>
+            <option value="">All keys</option>
             {!isKnown && <option value={peer}>{visible(peer)}</option>}
             {shared.length > 0 && (
-              <optgroup label="shared by all">
+              <optgroup label="Shared">
                 {shared.map(({ key, size }) => (
                   <option key={key} value={key}>{`${visible(key)} (${count(size)})`}</option>
                 ))}
               </optgroup>
             )}
-            <optgroup label="peers">
+            <optgroup label="Peers">
               {peers.map((name) => (
                 <option key={name} value={name}>
                   {visible(name)}
@@ -222,9 +222,9 @@ function SetForm({ map }: { readonly map: string | undefined }) {
         return request(feed, 'PUT', `${path}${expires}`, valueOf(field('value')))
       }}
     >
-      <Field name="key" label={map === undefined ? 'key of this peer' : `key of map ${visible(map)}`} />
+      <Field name="key" label={map === undefined ? 'key on this peer' : `key in map ${visible(map)}`} />
       <Field name="value" label="value: JSON or text" wide />
-      <Field name="ttl" label="lifetime in s (optional)" />
+      <Field name="ttl" label="TTL seconds (optional)" />
     </Form>
   )
 }
@@ -249,5 +249,5 @@ function readAnswer(text: string, { peer, key }: KeyRow): { readonly value: stri
 
 /** Formats a value for reading. */
 function pretty(value: unknown): string {
-  return typeof value === 'string' ? value : (JSON.stringify(value, undefined, 2) ?? 'gone')
+  return typeof value === 'string' ? value : (JSON.stringify(value, undefined, 2) ?? 'not found')
 }

@@ -51,8 +51,8 @@ export function Work() {
         />
         <Actions key={app} service={app} />
         <p class="hint faint">
-          Workers report every few seconds while they receive calls, and less often if there are many. A dash means that
-          there is no report.
+          Workers report every few seconds while receiving calls, or less often if there are many workers. A dash means
+          that no data has been reported.
         </p>
       </Panel>
       {mirror.entities.size > 0 && <EntityPanel rows={[...mirror.entities.values()]} />}
@@ -120,7 +120,7 @@ function columnsFor(isOpen: (service: string) => boolean, toggle: (service: stri
     ),
     figure(
       'refused',
-      'Refused/s',
+      'Rejected/s',
       total(({ refused }) => refused),
       rate,
       'warn',
@@ -243,7 +243,7 @@ function Actions({ service }: { readonly service: string }) {
         }}
       >
         <Field name="service" label="service" value={service} />
-        <Field name="input" label="task: JSON or text" wide />
+        <Field name="input" label="input: JSON or text" wide />
       </Form>
       <Form label="Start" act={(field) => request(feed, 'PUT', appPath(field), {})}>
         <Field name="app" label="app: folder/worker" value={app} />

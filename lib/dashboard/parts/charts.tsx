@@ -15,7 +15,7 @@ interface Line {
 }
 
 const traffic: readonly Line[] = [
-  { field: sampleFields.indexOf('news'), title: 'news', colour: '--line-1' },
+  { field: sampleFields.indexOf('news'), title: 'broadcast', colour: '--line-1' },
   { field: sampleFields.indexOf('repair'), title: 'repair', colour: '--line-2' },
   { field: sampleFields.indexOf('liveness'), title: 'heartbeats', colour: '--line-3' },
   { field: sampleFields.indexOf('work'), title: 'calls', colour: '--line-4' },
@@ -36,13 +36,13 @@ const secondSteps = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600, 21_60
 /** The bytes that this peer sends, by traffic class. */
 export function Traffic() {
   const { history } = useFeed('history', 'status').mirror
-  return <Chart title="Sent by this peer" unit="per second" lines={traffic} format={bytes} history={history} />
+  return <Chart title="Outbound traffic" unit="per second" lines={traffic} format={bytes} history={history} />
 }
 
 /** The time from `set` at the owner of a key until the key arrives here. */
 export function Lag() {
   const { history } = useFeed('history', 'status').mirror
-  return <Chart title="Update lag" unit="from set to here" lines={lag} format={lagged} history={history} />
+  return <Chart title="Update lag" unit="from remote write to arrival" lines={lag} format={lagged} history={history} />
 }
 
 /** The attempts that the workers of a job name end; see `JobSample`. */
@@ -94,7 +94,7 @@ function Chart({ title, unit, lines, format, history }: ChartProps) {
           </span>
         ))}
       </div>
-      <div class="plot" ref={place} role="img" aria-label={`${title}, ${unit}, over the last minutes: ${spoken}`} />
+      <div class="plot" ref={place} role="img" aria-label={`${title}, ${unit}, over the last few minutes: ${spoken}`} />
     </Panel>
   )
 }

@@ -10,8 +10,8 @@ export function useWriteAccess(): { readonly mayWrite: boolean; readonly why: st
   const { writes, mayWrite = false } = mirror.self ?? {}
   const why =
     writes === 'never'
-      ? 'Read-only: this peer can be reached from other machines and has no token.'
-      : 'Read-only without the token. Unlock at the top of the page.'
+      ? 'This page is read-only because the peer is reachable from other machines and has no access token.'
+      : 'This page is read-only. Click Unlock and enter the access token for full access.'
   return { mayWrite, why }
 }
 
@@ -104,7 +104,7 @@ export function Lock() {
       </button>
     )
   }
-  const why = wasWrong ? 'Wrong token.' : status === 'denied' ? 'This page needs the token.' : ''
+  const why = wasWrong ? 'Wrong token.' : status === 'denied' ? 'Access token required.' : ''
   if (!isOpen && status !== 'denied' && !wasWrong) {
     return (
       <button type="button" onClick={() => setOpen(true)}>

@@ -83,7 +83,7 @@ function Job({ job, isOpen }: JobProps) {
           {state === 'done' && <b class="good">done </b>}
           {value === undefined ? (
             <i>
-              {what} {isLarge ? 'too large to show' : 'not known'}
+              {what} {isLarge ? 'too large to show' : 'not available'}
             </i>
           ) : (
             <Text of={value} className="mono" />
@@ -123,14 +123,14 @@ function Job({ job, isOpen }: JobProps) {
       </p>
       {error?.stack !== undefined && (
         <details open={wasOpen}>
-          <summary>Stack</summary>
+          <summary>Stack trace</summary>
           <pre>{visibleLines(error.stack)}</pre>
         </details>
       )}
       {isOpen && error?.code === 'ERR_HANDLER' && error.stack === undefined && (
         <p class="faint">
-          The stack goes to the worker's <code>logger</code>. To see it here, give its Dispatcher the option{' '}
-          <code>stacks: true</code>.
+          The stack trace goes to the worker's <code>logger</code>. To see it here, set <code>stacks: true</code> on the
+          worker's Dispatcher.
         </p>
       )}
     </>

@@ -26,7 +26,7 @@ t.test('a cluster without problems is good, also one of a single peer; a refusin
   t.match(diagnose('a:1', [peer('a:1')], []), { level: 'good', lines: [/^This peer is alone/] })
   t.match(diagnose('a:1', [peer('a:1')], [], [{ key: 'b:1', reason: 'no network key in common' }]), {
     level: 'bad',
-    lines: ['Seed b:1 refuses this peer: no network key in common.'],
+    lines: ['Seed b:1 rejected this peer: no network key in common.'],
   })
 })
 
@@ -41,7 +41,7 @@ t.test('each kind of problem gives cause and remedy, and names the other peers t
 
 t.test('a refusing seed is a warning if other peers are known', async (t) => {
   const { level, lines } = diagnose('a:1', three, [], [{ key: 'd:1', reason: 'x' }])
-  t.strictSame([level, lines], ['warn', ['Seed d:1 refuses this peer: x.']])
+  t.strictSame([level, lines], ['warn', ['Seed d:1 rejected this peer: x.']])
 })
 
 t.test('suspicions that were refuted are not reported', async (t) => {
@@ -68,8 +68,8 @@ t.test('an unanswered connection is a warning with the peer and the time', async
   const [a, b] = [peer('a:1'), { ...peer('b:1'), muteSince: Date.UTC(2030, 0, 1, 12, 0, 7) }]
   const { level, lines } = diagnose('a:1', [a, b], [])
   t.equal(level, 'warn')
-  t.match(lines, [/^b:1 has not answered on its connection since .*07.*\.$/])
-  t.notMatch(diagnose('a:1', [a, { ...b, state: 'dead' }], []).lines.join(), 'answered')
+  t.match(lines, [/^b:1 has not responded on its connection since .*07.*\.$/])
+  t.notMatch(diagnose('a:1', [a, { ...b, state: 'dead' }], []).lines.join(), 'responded')
 })
 
 t.test('dead peers are named, with the host or the time that they have in common', async (t) => {
@@ -96,7 +96,7 @@ t.test('dead peers are named, with the host or the time that they have in common
     'the host explains the common time',
   )
   const half = diagnose('a:1', [peer('a:1'), peer('b:1', 'dead')], [])
-  t.match(half.lines[1], /minority of a partition/)
+  t.match(half.lines[1], /minority side of a partition/)
 })
 
 t.test('sentences escape invisible characters in names', async (t) => {
