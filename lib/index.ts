@@ -1,5 +1,5 @@
 /**
- * Turns Node.js processes into a cluster with nothing else to run.
+ * Connects Node.js processes into a cluster, with no separate server to run.
  *
  * @packageDocumentation
  */

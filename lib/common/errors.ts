@@ -1,5 +1,5 @@
 /**
- * All codes of a {@link TelepathineError}. Errors of the operating system (`EADDRINUSE`, `EACCES` …) keep their own
+ * Every code that a {@link TelepathineError} can have. System errors, such as `EADDRINUSE` and `EACCES`, keep their own
  * codes.
  */
 export const errorCodes = [
@@ -23,15 +23,15 @@ export const errorCodes = [
   'ERR_QUEUE',
 ] as const
 
-/** A code of {@link errorCodes}. */
+/** The `code` of a {@link TelepathineError}. See {@link errorCodes} for the list. */
 export type ErrorCode = (typeof errorCodes)[number]
 
 /**
- * The base class of this library's errors. `code` identifies the error; `message` names the refused value and the rule.
- * Unless a code's documentation says otherwise, the call has changed nothing.
+ * The base class for this library's errors. `code` identifies the error, and `message` describes the offending value
+ * and the rule it violated. The failed operation had no effect, unless the documentation for its code says otherwise.
  */
 export class TelepathineError extends Error {
-  /** What went wrong: one of {@link errorCodes}. */
+  /** Identifies the kind of error. One of {@link errorCodes}. */
   readonly code: ErrorCode
 
   constructor(code: ErrorCode, message: string, options?: { cause?: unknown }) {

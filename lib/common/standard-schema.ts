@@ -1,52 +1,52 @@
 /**
- * A validator by the [Standard Schema](https://standardschema.dev) interface, version 1. Schemas of zod, valibot and
- * ArkType are such validators.
+ * A validator that implements version 1 of [Standard Schema](https://standardschema.dev), such as a Zod, Valibot or
+ * ArkType schema.
  *
- * @typeParam Input what it accepts
- * @typeParam Output what it makes of that
+ * @typeParam Input The type that the validator accepts.
+ * @typeParam Output The type that the validator produces.
  */
 export interface StandardSchema<Input = unknown, Output = Input> {
-  /** The part that all such libraries have in common. */
+  /** The properties common to all Standard Schema validators. */
   readonly '~standard': {
-    /** Version of the interface. */
+    /** The Standard Schema version. */
     readonly version: 1
-    /** Only for the compiler. It stands before `validate`, which makes the message about a mismatch shorter. */
+    /** Used only for type inference. It is declared before `validate` to keep type mismatch errors short. */
     readonly types?:
       | {
-          /** What it accepts. */
+          /** The type that the validator accepts. */
           readonly input: Input
-          /** What it returns. */
+          /** The type that the validator produces. */
           readonly output: Output
         }
       | undefined
-    /** Checks a value. */
+    /** Validates a value. */
     readonly validate: (value: unknown) => StandardResult<Output> | Promise<StandardResult<Output>>
   }
 }
 
-/** What a {@link StandardSchema} finds: a value, or what is wrong. */
+/** The result of validating with a {@link StandardSchema}: either a valid value or a list of issues. */
 export type StandardResult<Output> =
   | {
-      /** The valid value. */
+      /** The validated value. */
       readonly value: Output
-      /** Absent. */
+      /** Absent when validation succeeds. */
       readonly issues?: undefined
     }
   | {
-      /** The mistakes. */
+      /** The validation errors. */
       readonly issues: readonly StandardIssue[]
     }
 
-/** One mistake in a value. */
+/** A single validation error. */
 export interface StandardIssue {
-  /** What is wrong. */
+  /** A description of the error. */
   readonly message: string
-  /** The keys that lead to the mistake. */
+  /** The path to the invalid property. */
   readonly path?:
     | readonly (
         | PropertyKey
         | {
-            /** One key. */
+            /** The property key for this path segment. */
             readonly key: PropertyKey
           }
       )[]

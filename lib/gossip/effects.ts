@@ -28,7 +28,7 @@ export interface Send {
   readonly parts: readonly Uint8Array[]
 }
 
-/** Why a peer stopped. */
+/** Why a peer stopped: `left` if it shut down, or `failed` if it was declared dead. */
 export type StopReason = 'left' | 'failed'
 
 /** A key has a new value. `deadline` is on the clock of `now`; undefined: the key does not expire. */

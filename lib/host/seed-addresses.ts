@@ -10,8 +10,9 @@ import {
 } from '../net/address/address.js'
 
 /**
- * Returns the present addresses of the peers, each as `host:port` or `[v6]:port`. They may include the peer's own. The
- * peer calls it every 5 s. If it throws, rejects or takes more than 30 s, the former addresses stay in use.
+ * Returns the current seed addresses, each as `host:port` or `[v6]:port`. The list can include the peer's own address.
+ * The peer calls this function every 5 s, and keeps using the previous list if it throws, rejects or takes more than
+ * 30 s.
  */
 export type SeedFunction = () => readonly string[] | PromiseLike<readonly string[]>
 

@@ -14,18 +14,18 @@ import type { SharedTables } from './shared-tables.js'
  */
 export const sharesMax = 100_000
 
-/** The events of a {@link Counter}. */
+/** The events emitted by a {@link Counter}. */
 export interface CounterEvents {
-  /** The sum is another one. Changes that arrive together are reported once. */
+  /** Emitted when the counter's value changes. Changes that arrive together produce a single event. */
   change: [value: number]
 }
 
 /**
- * A counter that all peers share. Each adds to a share of its own, so no addition is lost to another. See
- * {@link Telepathine.counter}.
+ * A counter shared by all peers. Each peer increments its own share of the total, so concurrent increments never
+ * overwrite each other. Create one with {@link Telepathine.counter}.
  */
 export class Counter extends EventEmitter<CounterEvents> {
-  /** Name of the counter. */
+  /** The counter's name. */
   readonly name: string
   readonly #shared: SharedTables
   readonly #handles: Pick<Handles<Handle>, 'review'>
@@ -67,7 +67,7 @@ export class Counter extends EventEmitter<CounterEvents> {
     this.#isReporting = this.listenerCount('change') > 0
   }
 
-  /** What all peers have added, as far as this one knows. Peers that know the same read the same number. */
+  /** The sum of all increments known to this peer. Peers that have received the same updates read the same value. */
   get value(): number {
     const table = this.#table
     if (table === undefined) return 0
@@ -77,12 +77,13 @@ export class Counter extends EventEmitter<CounterEvents> {
   }
 
   /**
-   * Adds a number, which can be negative.
+   * Adds `amount`, which can be negative, to the counter.
    *
-   * @returns false if too much waits to be sent: it was added, but wait for the peer's `drain` before you continue
-   * @throws TelepathineError `ERR_VALUE`, also if the sum would be infinite; `ERR_OVERLOAD`, `ERR_STOPPED`;
-   * `ERR_TOO_LARGE` in a new process at `maxSharedBytes`, or if 100,000 others have added to this counter. Nothing has
-   * changed then.
+   * @returns `false` if the send backlog is too large. The amount is still added, but you should wait for the peer's
+   *   `drain` event before writing more.
+   * @throws A `TelepathineError` with code `ERR_VALUE` if the amount is invalid or the sum would be infinite;
+   *   `ERR_TOO_LARGE` if this process is new to the counter and either `maxSharedBytes` has been reached or 100,000
+   *   other processes have added to it; `ERR_OVERLOAD` or `ERR_STOPPED`. The counter is left unchanged.
    */
   add(amount = 1): boolean {
     this.#shared.peer.checkName(this.name, 'name')
@@ -103,11 +104,12 @@ export class Counter extends EventEmitter<CounterEvents> {
   }
 
   /**
-   * Removes the counter for all peers: it reads 0, and its shares are freed. It can be used again. A process that adds
-   * later, but has not heard of the deletion yet, keeps its whole share.
+   * Deletes the counter on all peers, which resets it to 0 and frees each process's share of the total. You can keep
+   * using it afterward. If a process adds to the counter after the deletion but before learning of it, that process's
+   * entire share is kept.
    *
-   * @returns whether any process had added to it
-   * @throws TelepathineError `ERR_OVERLOAD`, `ERR_STOPPED`
+   * @returns `true` if any process had added to the counter.
+   * @throws A `TelepathineError` with code `ERR_OVERLOAD` or `ERR_STOPPED`.
    */
   delete(): boolean {
     this.#shared.peer.checkName(this.name, 'name')

@@ -20,30 +20,34 @@ import type { SharedTables } from './shared-tables.js'
 
 const mapOptions = new OptionReader<SharedMapOptions>(['deletionMS'])
 
-/** Options of {@link SharedMap}. */
+/** Options for a {@link SharedMap}. */
 export interface SharedMapOptions {
   /**
-   * How long peers remember that a key was deleted or has expired, in milliseconds; at least 10 seconds. A peer or disk
-   * that was away for longer can bring the key back. Default: one day, or 30 days for deletions with `persistShared`.
+   * How long peers remember that a key was deleted or expired, in milliseconds. Must be at least 10 seconds. A peer or
+   * disk that is offline for longer can bring the key back. Default: one day, or 30 days for deletions if
+   * `persistShared` is set.
    */
   deletionMS?: number | undefined
 }
 
-/** A change of a shared map, as {@link SharedMap.watch} yields it. */
+/** A change to a shared map, yielded by {@link SharedMap.watch}. */
 export interface SharedChange<V = unknown> {
-  /** The key. */
+  /** The key that changed. */
   readonly key: string
-  /** The new value; undefined: the key was deleted, or has expired. */
+  /** The new value, or `undefined` if the key was deleted or expired. */
   readonly value: V | undefined
-  /** Name of the peer that made the change, this one included. */
+  /** The name of the peer that made the change, which can be this peer. */
   readonly by: string
-  /** Unix time in milliseconds; undefined: never. */
+  /** When the key expires, as Unix time in milliseconds, or `undefined` if it never does. */
   readonly expiresAt: number | undefined
 }
 
-/** The events of a {@link SharedMap}. */
+/** The events emitted by a {@link SharedMap}. */
 export interface SharedMapEvents<V = unknown> {
-  /** A key has a new value, or none: the value is undefined then. `by` is the peer that made the change. */
+  /**
+   * Emitted when a key is set or removed. `value` is `undefined` if it was removed, and `by` is the peer that made the
+   * change.
+   */
   change: [key: string, value: V | undefined, by: string, expiresAt: number | undefined]
 }
 
@@ -51,14 +55,16 @@ export interface SharedMapEvents<V = unknown> {
 const takenOverBytes = headBytes - stampBytes + 2 + nameBytesMax
 
 /**
- * A map that all peers of a cluster share. Every peer can change it, and reads its own copy without asking the network.
- * Of several writes to a key the last one wins, on every peer. The content survives its writers, for as long as one
- * peer runs, and with the `persistShared` option it also survives a full restart. See {@link Telepathine.map}.
+ * A map shared by all peers in a cluster. Any peer can write to it, and reads come from a local copy without a network
+ * request. If writes to a key conflict, the last write wins on every peer. Create one with {@link Telepathine.map}.
  *
- * `change` reports the changes of all peers, this one included.
+ * Entries outlive the peer that wrote them, as long as at least one peer is running. With the `persistShared` option,
+ * they also survive a full cluster restart.
+ *
+ * The `change` event is emitted for both local and remote changes.
  */
 export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
-  /** Name of the map. */
+  /** The map's name. */
   readonly name: string
   readonly #shared: SharedTables
   readonly #handles: Pick<Handles<Handle>, 'review'>
@@ -113,12 +119,12 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
     this.#handles.review(this)
   }
 
-  /** Number of keys. */
+  /** The number of keys in the map. */
   get size(): number {
     return this.#table?.size ?? 0
   }
 
-  /** The value of a key, or undefined. */
+  /** Returns the value of `key`, or `undefined` if it isn't set. */
   get(key: string): V | undefined {
     const reading = this.#shared.read(this.#table, key)
     return reading && this.#decode(reading)
@@ -136,17 +142,18 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
     return { key, value: this.#decode(reading), by, expiresAt: this.#shared.unixTime(reading.deadline) }
   }
 
-  /** Whether a key has a value. */
+  /** Returns `true` if `key` has a value. */
   has(key: string): boolean {
     return this.#shared.read(this.#table, key) !== undefined
   }
 
   /**
-   * Sets a key for all peers. The value can be anything that {@link Telepathine.set} accepts.
+   * Sets a key and replicates it to all peers. The value can be anything that {@link Telepathine.set} accepts.
    *
-   * @param expiresAt unix time in milliseconds at which the key expires everywhere; default never
-   * @returns false if too much waits to be sent: the key is set, but wait for the peer's `drain` before you continue
-   * @throws TelepathineError as {@link Telepathine.set}. Nothing has changed then.
+   * @param expiresAt When the key expires on all peers, as Unix time in milliseconds. Default: never.
+   * @returns `false` if the send backlog is too large. The key is still set, but you should wait for the peer's `drain`
+   *   event before writing more.
+   * @throws A `TelepathineError` with the same codes as {@link Telepathine.set}. The map is left unchanged.
    */
   set(key: string, value: V, expiresAt?: number): boolean {
     const shared = this.#shared
@@ -163,14 +170,17 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   }
 
   /**
-   * Sets a key unless it has a value here. The default loses against each write that this peer does not know, and
-   * against such a deletion within `deletionMS`. So it is safe on a peer that has not joined, or is cut off.
+   * Sets a key unless it already has a value on this peer. Regular writes that this peer hasn't received yet take
+   * precedence, as do unreceived deletions within `deletionMS`. This makes it safe to call before joining or during a
+   * network partition.
    *
-   * Of several defaults, the earliest by its writer's clock wins; after a deletion, any one of them. So the value can
-   * still change when this peer meets others.
+   * If several peers set a default, the earliest wins, according to each writer's clock. After a deletion, any of them
+   * can win. The value can therefore still change when this peer syncs with others.
    *
-   * @returns false if too much waits to be sent, as {@link SharedMap.set}. It does not say whether the key was set.
-   * @throws TelepathineError as {@link SharedMap.set}; for an invalid value also if the key has a value
+   * @returns `false` if the send backlog is too large, as with {@link SharedMap.set}. It doesn't indicate whether the
+   *   key was set.
+   * @throws A `TelepathineError` with the same codes as {@link SharedMap.set}. An invalid value throws even if the key
+   *   is already set.
    */
   setDefault(key: string, value: V): boolean {
     this.#shared.peer.checkName(key, 'key')
@@ -180,9 +190,11 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   }
 
   /**
-   * Deletes a key for all peers, also an earlier value that has not arrived here yet. Returns whether it had a value.
+   * Deletes a key on all peers, including any earlier write to it that this peer hasn't received yet. Returns `true` if
+   * the key had a value.
    *
-   * @throws TelepathineError `ERR_KEY`, `ERR_TOO_LARGE` for too long a key, `ERR_OVERLOAD`, `ERR_STOPPED`
+   * @throws A `TelepathineError` with code `ERR_TOO_LARGE` if the key is too long; `ERR_KEY`, `ERR_OVERLOAD` or
+   *   `ERR_STOPPED`.
    */
   delete(key: string): boolean {
     this.#shared.peer.checkName(key, 'key')
@@ -190,16 +202,17 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   }
 
   /**
-   * Deletes all keys that this peer knows, for all peers. Each is reported by `change`.
+   * Deletes every key known to this peer from all peers, and emits `change` for each one.
    *
-   * @throws TelepathineError as {@link SharedMap.delete}. After `ERR_OVERLOAD`, call it again at `drain`.
+   * @throws A `TelepathineError` with the same codes as {@link SharedMap.delete}. After `ERR_OVERLOAD`, wait for the
+   *   peer's `drain` event and call it again.
    */
   clear(): void {
     this.#shared.peer.checkName(this.name, 'name')
     for (const key of this.keys()) this.#shared.delete(this.#writable(), key)
   }
 
-  /** The keys, in no particular order. */
+  /** Returns an iterator over the keys, in no particular order. */
   keys(): IterableIterator<string> {
     return this.#table === undefined ? this.#laterKeys() : this.#shared.keys(this.#table)
   }
@@ -209,7 +222,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
     yield* this.#shared.keys(this.#table)
   }
 
-  /** All keys with their values. */
+  /** Returns an iterator over the `[key, value]` pairs. */
   *entries(): IterableIterator<[key: string, value: V]> {
     for (const key of this.keys()) {
       const reading = this.#shared.read(this.#table, key)
@@ -217,27 +230,28 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
     }
   }
 
-  /** The values, in the order of the keys. */
+  /** Returns an iterator over the values, in the same order as `keys()`. */
   *values(): IterableIterator<V> {
     for (const [, value] of this.entries()) yield value
   }
 
-  /** Calls a function for each key, as a Map does. */
+  /** Calls a function once per entry, like `Map.prototype.forEach`. */
   forEach(each: (value: V, key: string, map: this) => unknown, thisArg?: unknown): void {
     if (typeof each !== 'function') throw refuse('each', each, 'a function')
     for (const [key, value] of this.entries()) each.call(thisArg, value, key, this)
   }
 
-  /** The same as {@link SharedMap.entries}. */
+  /** Returns an iterator over the `[key, value]` pairs, like {@link SharedMap.entries}. */
   [Symbol.iterator](): IterableIterator<[key: string, value: V]> {
     return this.entries()
   }
 
   /**
-   * The changes of all peers as an async iterator, from now on. In the pattern, the segment `*` matches any one segment
-   * between colons, and `**` any number. For the end and for slow readers see {@link Telepathine.watch}.
+   * Returns an async iterator over future local and remote changes to keys that match `pattern`. In a pattern, `*`
+   * matches one colon-separated segment and `**` matches any number of segments. See {@link Telepathine.watch} for when
+   * the iterator ends and how it handles slow readers.
    *
-   * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`
+   * @throws A `TelepathineError` with code `ERR_KEY` or `ERR_OPTION`.
    */
   watch(pattern = '**', options: StreamOptions = {}): Stream<SharedChange<V>> {
     if (typeof pattern !== 'string' || pattern === '') {

@@ -10,19 +10,22 @@ import { printAs } from './printing.js'
 import type { SharedTables } from './shared-tables.js'
 import { disposable } from '../common/disposable.js'
 
-/** Where a user is, as {@link Presence.list} returns it. */
+/** A record that a name, such as a user, is present on a peer. Returned by {@link Presence.list}. */
 export interface PresenceEntry<M = unknown> {
-  /** Name of the peer that tracks the entry. */
+  /** The name of the peer that tracks the entry. */
   readonly peer: string
-  /** The data given to {@link Presence.track}. All readers in a process share this object. */
+  /** The metadata passed to {@link Presence.track}. All readers in a process share the same object. */
   readonly meta: M
 }
 
-/** The events of a {@link Presence}. */
+/** The events emitted by a {@link Presence}. */
 export interface PresenceEvents<M = unknown> {
-  /** An entry appeared under a name. */
+  /** Emitted when an entry is added under a name. */
   join: [name: string, entry: PresenceEntry<M>]
-  /** An entry is gone: its function was called, or its peer left, failed or cannot be reached. */
+  /**
+   * Emitted when an entry is removed, because the function returned by `track` was called, or because the entry's peer
+   * left, failed or became unreachable.
+   */
   leave: [name: string, entry: PresenceEntry<M>]
 }
 
@@ -36,15 +39,16 @@ export interface Stay {
 }
 
 /**
- * Who is where: names that peers track for as long as they run. See {@link Telepathine.presence}.
+ * Tracks who is online, and on which peer. An entry lasts only as long as its peer is running. Create a presence list
+ * with {@link Telepathine.presence}.
  *
- * `join` and `leave` alternate for each entry, and report the entries of all peers, this one included.
+ * The `join` and `leave` events are emitted for both local and remote entries, and always alternate for a given entry.
  *
- * @typeParam M the data of an entry
- * @typeParam End the function that ends an entry
+ * @typeParam M The type of an entry's metadata.
+ * @typeParam End The type of the function that removes an entry.
  */
 export class Presence<M = unknown, End = () => void> extends EventEmitter<PresenceEvents<M>> {
-  /** Name of this list. */
+  /** The name of this presence list. */
   readonly name: string
   readonly #handles: Pick<Handles<Handle>, 'review'>
   readonly #shared: SharedTables
@@ -79,11 +83,11 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   }
 
   /**
-   * Lists a name at this peer, with data about it. One name can be there several times, for example once for each tab.
-   * The peer need not have started yet.
+   * Marks `name` as present on this peer, with optional metadata. A name can have several entries, such as one per
+   * browser tab. You can call this before the peer starts.
    *
-   * @returns a function that ends the entry, also after the peer's stop; the second call does nothing
-   * @throws TelepathineError `ERR_KEY`, `ERR_VALUE`, `ERR_TOO_LARGE`, `ERR_OVERLOAD`, `ERR_STOPPED`
+   * @returns A function that removes the entry, even after the peer has stopped. Calling it again has no effect.
+   * @throws A `TelepathineError` with code `ERR_KEY`, `ERR_VALUE`, `ERR_TOO_LARGE`, `ERR_OVERLOAD` or `ERR_STOPPED`.
    */
   track(name: string, meta?: M): End {
     this.#shared.peer.checkName(name, 'name')
@@ -92,19 +96,19 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
     return disposable(this.#tracked.track(this.name, name, bytes)) as End
   }
 
-  /** The entries of all live peers, by name. */
+  /** Returns the entries from all live peers, grouped by name. */
   list(): Map<string, readonly PresenceEntry<M>[]> {
     return new Map(Array.from(this.names(), (name) => [name, this.get(name)]))
   }
 
-  /** The entries under a name; none if it is nowhere. */
+  /** Returns the entries for `name`, or an empty array if it isn't present on any peer. */
   get(name: string): readonly PresenceEntry<M>[] {
     const entries: PresenceEntry<M>[] = []
     this.#listed.get(name)?.forEach((stay, entry) => stay.isOver || entries.push(entry))
     return entries
   }
 
-  /** Number of names, as in {@link Presence.list}. A name with several entries counts once. */
+  /** The number of names in {@link Presence.list}. A name with several entries is counted once. */
   get size(): number {
     if (!this.#isCounted) {
       this.#size = 0

@@ -7,8 +7,8 @@ const detectorOptions = new OptionReader<PhiAccrualOptions>(
 )
 
 /**
- * Measures how unlikely a peer's silence is. It reads no clock: each call takes the time, in milliseconds of any
- * monotonic clock.
+ * A phi accrual failure detector, which measures how unlikely the current gap in a peer's heartbeats is. It doesn't
+ * read a clock, so pass it the current time in milliseconds from any monotonic clock.
  *
  * ```ts
  * const detector = new PhiAccrualDetector({ firstIntervalMs: 500 })

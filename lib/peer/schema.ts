@@ -1,7 +1,8 @@
 import type { Heard, Known } from './types.js'
 
 /**
- * The names and types that a program uses, for `new Telepathine<Shop>(…)`. Only the compiler reads a schema.
+ * Declares the names and types that your application uses. Pass it as a type argument, as in
+ * `new Telepathine<Shop>(…)`. Schemas are checked only at compile time.
  *
  * ```ts
  * interface Shop {
@@ -11,24 +12,24 @@ import type { Heard, Known } from './types.js'
  * }
  * ```
  *
- * A part that is left out takes any name and value.
+ * An omitted section accepts any name and value.
  */
 export interface Schema {
-  /** The value of each key. */
+  /** The value type of each per-peer key. */
   keys?: object
-  /** The data of each event; `void` for none. */
+  /** The payload type of each event. Use `void` for an event without a payload. */
   events?: object
-  /** The values in each shared map. */
+  /** The value type of each shared map. */
   maps?: object
-  /** Each service, as a function of its input. A service that streams returns an `AsyncIterable`. */
+  /** The function signature of each service. A streaming service returns an `AsyncIterable`. */
   services?: object
-  /** Each durable job, as a function of its input. */
+  /** The function signature of each durable job. */
   jobs?: object
 }
 
 /**
- * Stands for a missing schema or input type. A peer with a schema can be passed where one without is taken, and the
- * other way round.
+ * The placeholder for an omitted schema or input type. It lets you pass a peer with a schema where one without a schema
+ * is expected, and vice versa.
  */
 // oxlint-disable-next-line typescript/no-explicit-any -- no other type is assignable in both directions
 export type Unchecked = any
@@ -36,22 +37,22 @@ export type Unchecked = any
 // Each signature chooses by the schema alone. Without a schema, the compiler thus reduces it to plain types before it
 // sees any argument, and subclasses and mocks need to know nothing of this file.
 
-/** `Typed` with a schema, even an empty one; otherwise `Plain`. */
+/** Evaluates to `Typed` if there is a schema, even an empty one, and to `Plain` otherwise. */
 export type IfSchema<S, Typed, Plain> = [Schema, keyof Schema] extends [S, keyof S] ? Plain : Typed
 
-/** `Typed` if a part of the schema has names; otherwise `Plain`. */
+/** Evaluates to `Typed` if the schema section `Part` declares any names, and to `Plain` otherwise. */
 export type IfDeclared<S, Part, Typed, Plain> = [keyof PartOf<S, Part>] extends [never] ? Plain : Typed
 
-/** A part of the schema; empty if it is left out. */
+/** The schema section `Part`, or an empty type if that section is omitted. */
 export type PartOf<S, Part> = unknown extends S ? object : Part extends keyof S ? NonNullable<S[Part]> : object
 
-/** The names in a part of the schema, such as `NameIn<Shop, 'keys'>`; any string if the part is left out. */
+/** The names declared in a schema section, as in `NameIn<Shop, 'keys'>`, or `string` if the section is omitted. */
 export type NameIn<S, Part> = IfDeclared<S, Part, Extract<keyof PartOf<S, Part>, string>, string>
 
-/** A name as an argument, from which the compiler infers `Name`. */
+/** The type of a name argument, from which the compiler infers `Name`. */
 export type NameArgument<S, Part, Name> = IfDeclared<S, Part, Name, string>
 
-/** A name or pattern as an argument. A pattern must match some name of the part. */
+/** The type of a name or pattern argument. A pattern must match at least one name in the schema section. */
 export type PatternArgument<S, Part, Pattern> = IfDeclared<
   S,
   Part,
@@ -59,7 +60,7 @@ export type PatternArgument<S, Part, Pattern> = IfDeclared<
   string
 >
 
-/** The type that the schema has for a name; `Plain` if the part is left out. */
+/** The type that the schema declares for a name, or `Plain` if the section is omitted. */
 export type ValueIn<S, Part, Name, Plain = unknown> = IfDeclared<
   S,
   Part,
@@ -67,7 +68,7 @@ export type ValueIn<S, Part, Name, Plain = unknown> = IfDeclared<
   Plain
 >
 
-/** The types of all names that a pattern matches; `Plain` if the part is left out. */
+/** The union of the types declared for all names that match a pattern, or `Plain` if the section is omitted. */
 export type ValueMatching<S, Part, Pattern, Plain = unknown> = ValueIn<
   S,
   Part,
@@ -75,7 +76,7 @@ export type ValueMatching<S, Part, Pattern, Plain = unknown> = ValueIn<
   Plain
 >
 
-/** The names of an object that a name or pattern matches. */
+/** The keys of `Names` that match a name or pattern. */
 export type Matching<Names, Pattern> = Pattern extends `${string}*${string}`
   ? keyof { [Name in keyof Names as true extends Overlaps<`${Name & string}:`, `${Pattern}:`> ? Name : never]: 0 }
   : Pattern extends keyof Names
@@ -83,8 +84,8 @@ export type Matching<Names, Pattern> = Pattern extends `${string}*${string}`
     : never
 
 /**
- * Includes `true` if a pattern can match a name. Each segment of both ends with a colon. A segment of the name that
- * ends with `${string}` stands for one segment or more.
+ * A union that includes `true` if `Pattern` can match `Name`. In both, every segment must end with a colon. A name
+ * segment that ends with `${string}` represents one or more segments.
  */
 export type Overlaps<Name, Pattern> = Pattern extends `${infer Wanted}:${infer PatternRest}`
   ? | (Wanted extends '**' ? Overlaps<Name, PatternRest> : false)
@@ -100,7 +101,7 @@ export type Overlaps<Name, Pattern> = Pattern extends `${infer Wanted}:${infer P
     ? true
     : false
 
-/** What {@link Telepathine.watch} yields: one case for each key. */
+/** The type yielded by {@link Telepathine.watch}: a union with one member per key. */
 export type KnownOf<S, Key> = IfDeclared<
   S,
   'keys',
@@ -108,7 +109,7 @@ export type KnownOf<S, Key> = IfDeclared<
   Known
 >
 
-/** What {@link Telepathine.listen} yields: one case for each event. */
+/** The type yielded by {@link Telepathine.listen}: a union with one member per event. */
 export type HeardOf<S, Event> = IfDeclared<
   S,
   'events',
@@ -116,13 +117,13 @@ export type HeardOf<S, Event> = IfDeclared<
   Heard
 >
 
-/** A value and the arguments after it. The value may be left out if its type allows `undefined`. */
+/** An argument list of a value followed by `Rest`. The value is optional if its type allows `undefined`. */
 export type ValueArguments<Value, Rest extends unknown[]> = undefined extends Value
   ? [value?: Value, ...Rest]
   : [value: Value, ...Rest]
 
 /**
- * A function that ends a subscription; `using` calls it at the end of the block. Without a schema its type is a plain
- * function, so that a variable which holds it can take other functions.
+ * An unsubscribe function. If you declare it with `using`, it is called at the end of the block. Without a schema, it
+ * is typed as a plain function, so that you can assign other functions to the same variable.
  */
 export type Off<S = object> = IfSchema<S, (() => void) & Disposable, () => void>

@@ -1,94 +1,98 @@
-/** What {@link Telepathine.watch} yields. */
+/** An update to another peer's key, yielded by {@link Telepathine.watch}. */
 export interface Known<Value = unknown, Key = string> {
-  /** Name of the peer that set the key. */
+  /** The name of the peer that set the key. */
   readonly peer: string
-  /** The key, in full. */
+  /** The full name of the key. */
   readonly key: Key
-  /** The value, decoded. */
+  /** The decoded value. */
   readonly value: Value
-  /** Unix time in milliseconds; undefined: never. */
+  /** When the key expires, as Unix time in milliseconds, or `undefined` if it never does. */
   readonly expiresAt: number | undefined
 }
 
-/** What {@link Telepathine.listen} yields. */
+/** An event from another peer, yielded by {@link Telepathine.listen}. */
 export interface Heard<Data = unknown, Event = string> {
-  /** Name of the event. */
+  /** The event name. */
   readonly event: Event
-  /** Data of the event, or undefined. */
+  /** The event payload, or `undefined` if there is none. */
   readonly data: Data
-  /** Name of the peer that sent the event. */
+  /** The name of the peer that published the event. */
   readonly from: string
 }
 
-/** A peer that was discovered. */
+/** Information about a discovered peer. */
 export interface PeerInfo {
-  /** Address and port: `127.0.0.1:9000`, `[::1]:9000`. */
+  /** The peer's name, which is its address and port, such as `127.0.0.1:9000` or `[::1]:9000`. */
   readonly name: string
-  /** Host under which it is reached. */
+  /** The host used to reach the peer. */
   readonly address: string
-  /** Port for TCP and UDP. */
+  /** The peer's TCP and UDP port. */
   readonly port: number
-  /** Rises with every start of the peer. */
+  /** A number that increases every time the peer starts. */
   readonly incarnation: number
-  /** The peer's option `metadata`; undefined if not set. */
+  /** The peer's `metadata` option, or `undefined` if it isn't set. */
   readonly metadata: unknown
 }
 
-/** Options of {@link Telepathine.say}. */
+/** Options for {@link Telepathine.say}. */
 export interface SayOptions {
-  /** How long peers that missed or could not receive the event can still get it, in milliseconds. Default 20,000. */
+  /** The event's TTL in milliseconds. Until it expires, peers that missed it can still receive it. Default: 20,000. */
   readonly durationMS?: number | undefined
-  /** Whether the event waits for the next exchange, which costs next to nothing. Default false. */
+  /** Whether to buffer the event until the next gossip round, where it adds almost no overhead. Default: `false`. */
   readonly buffer?: boolean | undefined
   /**
-   * Whether peers that join within `durationMS` hear the event too. Default true. With false, only peers that had
-   * joined before ({@link Telepathine.joined}) hear it, even if they were stalled or cut off at that time.
+   * Whether peers that join within `durationMS` also receive the event. If `false`, it goes only to peers that had
+   * already joined (see {@link Telepathine.joined}), including any that were stalled or disconnected at the time.
+   * Default: `true`.
    */
   readonly newcomers?: boolean | undefined
 }
 
-/** Options of {@link Telepathine.stop}. */
+/** Options for {@link Telepathine.stop}. */
 export interface StopOptions {
   /**
-   * First answer `/readyz` with 503 for this time, in milliseconds, while the peer serves on. A balancer then sends its
-   * requests elsewhere. Default 0.
+   * How long to drain before shutting down, in milliseconds. The peer keeps serving during this time, but `/readyz`
+   * returns 503 so that load balancers route requests elsewhere. Default: 0.
    */
   readonly drainMS?: number | undefined
   /**
-   * After the drain, take no more work, and give the running work this time to finish, in milliseconds. With this
-   * option the peer stops all that was built on it, for good: the requests of its `server`, dispatchers, leaders,
-   * entities, Socket.IO servers, servents, agents, mappers, apps and files. Without it, running handlers are aborted at
-   * once.
+   * The grace period in milliseconds. After the drain, the peer stops accepting work and gives in-flight work this long
+   * to finish. If omitted, running handlers are aborted immediately.
+   *
+   * Setting this option also permanently stops everything built on the peer: request handling on its `server`,
+   * dispatchers, leaders, entities, Socket.IO servers, servents, agents, mappers, apps and file sync.
    */
   readonly grace?: number | undefined
   /**
-   * After the grace, hand over, flush and leave within this time, in milliseconds; not Infinity. With this option,
-   * `stop()` rejects with `ERR_TIMEOUT` if some peers have not confirmed the last writes. Without the option, `stop()`
-   * waits 10 seconds and reports the loss. Without `grace`, it also limits the wait for a layer that is stopping.
+   * The time allowed for handoff, flushing writes and leaving the cluster after the grace period, in milliseconds. It
+   * can't be `Infinity`. If any peer hasn't acknowledged the final writes in time, `stop()` rejects with `ERR_TIMEOUT`.
+   * If you omit this option, `stop()` waits up to 10 seconds and reports the loss instead.
+   *
+   * Without `grace`, it also limits the wait for any component, such as a dispatcher, that is already stopping.
    */
   readonly timeoutMS?: number | undefined
 }
 
-/** A failed attempt of a durable job, or a job that has become a dead letter. */
+/** Describes a failed job attempt, or a job that has become a dead letter. */
 export interface FailedJob {
-  /** The name that the job was enqueued under. */
+  /** The job name passed to `enqueue`. */
   readonly name: string
-  /** The token that `enqueue` has returned. */
+  /** The job token returned by `enqueue`. */
   readonly token: string
-  /** The input, as it was enqueued; undefined if it cannot be read. */
+  /** The job's input as it was enqueued, or `undefined` if it can't be read. */
   readonly input?: unknown
   /** The number of attempts so far. */
   readonly attempt: number
-  /** What the handler threw, or a `TelepathineError` if no handler ran. */
+  /** The error thrown by the handler, or a `TelepathineError` if no handler ran. */
   readonly error: Error
 }
 
-/** A message or connection that this peer refused. */
+/** Describes a message or connection that this peer rejected. */
 export interface Rejection {
-  /** Address of the sender. The sender of an unsealed datagram can forge it. */
+  /** The sender's address. For an unencrypted datagram, it can be spoofed. */
   readonly address: string
-  /** The reason, in words. */
+  /** A human-readable reason for the rejection. */
   readonly reason: string
-  /** Number of refusals since the previous `peer:rejected`, including this one. */
+  /** The number of rejections since the previous `peer:rejected` event, including this one. */
   readonly count: number
 }

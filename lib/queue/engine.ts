@@ -455,9 +455,9 @@ export interface EngineNotices {
   refused(process: string): void
 }
 
-/** A connection to PostgreSQL, such as a `Client` or `PoolClient` of `pg`, or an adapter for another driver. */
+/** A PostgreSQL connection, such as a `Client` or `PoolClient` from `pg`, or an adapter for another driver. */
 export interface DatabaseClient {
-  /** Runs a statement with parameters. */
+  /** Runs a parameterized SQL statement. */
   query(text: string, values: unknown[]): Promise<unknown>
 }
 

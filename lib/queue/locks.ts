@@ -16,21 +16,22 @@ const nameBytesMax = 200
 /** How long functions have to end when the queue is closed, and a lock to be released. */
 const endMs = 5_000
 
-/** Options of {@link Queue.lock}. */
+/** Options for {@link Queue.lock}. */
 export interface LockOptions {
-  /** Milliseconds to wait for the lock; default 30,000. 0 tries once, Infinity sets no limit. */
+  /** How long to wait for the lock, in milliseconds. Use 0 to try once or `Infinity` for no limit. Default: 30,000. */
   wait?: number | undefined
-  /** Ends the wait when it aborts, and aborts the signal of the function. */
+  /** Aborting this signal cancels the wait for the lock, and aborts the signal passed to your function. */
   signal?: AbortSignal | undefined
 }
 
-/** A lock that this process holds. */
+/** A lock held by this process. */
 export interface LockHold {
   /**
-   * Aborts before another process can get the lock, unless this process stands still. Its reason is a TelepathineError.
+   * Aborted before another process can acquire the lock, unless this process is stalled. The abort reason is a
+   * `TelepathineError`.
    */
   readonly signal: AbortSignal
-  /** Higher than that of each earlier holder of the lock, and at least the unix time in milliseconds. */
+  /** A fencing token. It is greater than every previous holder's token, and at least the Unix time in milliseconds. */
   readonly token: number
 }
 

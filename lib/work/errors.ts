@@ -2,25 +2,25 @@ import { TelepathineError, type ErrorCode } from '../common/errors.js'
 import { Refusal } from './wire/frame.js'
 import type { ErrorRecord } from './wire/error-record.js'
 
-/** Further facts about a failed call. */
+/** Additional details about a failed call. */
 export interface CallErrorDetails {
-  /** Name of the worker. */
+  /** The worker's peer name. */
   peer?: string | undefined
-  /** Whether the call may have been executed all the same. */
+  /** Whether the handler may have run despite the error. */
   maybeExecuted?: boolean | undefined
-  /** Milliseconds after which a retry may succeed. */
+  /** How long to wait before a retry might succeed, in milliseconds. */
   retryAfterMs?: number | undefined
-  /** The error behind this one. */
+  /** The underlying error. */
   cause?: unknown
 }
 
-/** A failed call. `code` gives the reason. With `ERR_HANDLER`, `cause` is the error that the handler threw. */
+/** The error for a failed call. `code` gives the reason. For `ERR_HANDLER`, `cause` is the error the handler threw. */
 export class CallError extends TelepathineError {
-  /** Name of the worker; undefined when none was chosen. */
+  /** The worker's peer name, or `undefined` if no worker was selected. */
   readonly peer: string | undefined
-  /** Whether the call may have been executed, or begun, all the same. */
+  /** Whether the handler may have run, fully or partly, despite the error. */
   readonly maybeExecuted: boolean
-  /** With `ERR_BUSY`: milliseconds after which a retry may succeed. */
+  /** For `ERR_BUSY`, how long to wait before a retry might succeed, in milliseconds. */
   readonly retryAfterMs: number | undefined
 
   constructor(code: ErrorCode, message: string, details: CallErrorDetails = {}) {
@@ -30,21 +30,21 @@ export class CallError extends TelepathineError {
     this.retryAfterMs = details.retryAfterMs
   }
 
-  /** The `data` of the error that the handler threw, or the `issues` of an invalid input; otherwise undefined. */
+  /** The `data` property of the handler's error, or the `issues` for an invalid input. Otherwise, `undefined`. */
   get data(): unknown {
     return this.cause instanceof RemoteError ? this.cause.data : undefined
   }
 }
 
-/** An error that a handler on another peer threw, with its name, message, code, data and causes. */
+/** An error thrown by a handler on another peer. It preserves the original name, message, code, data and causes. */
 export class RemoteError extends Error {
-  /** The error's own code; undefined when it has none. */
+  /** The original error's `code`, or `undefined` if it had none. */
   readonly code: string | number | undefined
-  /** The error's own data; undefined when it has none. */
+  /** The original error's `data`, or `undefined` if it had none. */
   readonly data: unknown
-  /** Name of the peer where it was thrown. */
+  /** The name of the peer where the error was thrown. */
   readonly peer: string
-  /** The errors of an `AggregateError`; absent for others. */
+  /** The individual errors. Present only if the original was an `AggregateError`. */
   declare readonly errors?: readonly RemoteError[]
 
   constructor(record: ErrorRecord, peer: string) {

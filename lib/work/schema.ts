@@ -2,13 +2,13 @@ import type { IfDeclared, IfSchema, NameIn, PartOf, Unchecked, ValueArguments, V
 import type { TelepathineError } from '../common/errors.js'
 import type { Call, Handler, ResultError, ServeOptions } from './types.js'
 
-/** The token of a job. It is a string; the compiler also knows the type of the job's result. */
+/** A string that identifies a job. At compile time, it also carries the job's result type. */
 export type Token<Result = unknown> = string & {
-  /** Only for the compiler. */
+  /** Carries the result type. It exists only at compile time. */
   readonly '~result'?: Result
 }
 
-/** The input of a service or job; `Plain` if its part of the schema is left out. */
+/** The input type of a service or job, or `Plain` if its schema section is omitted. */
 export type InputOf<S, Part, Name, Plain = unknown> = IfDeclared<
   S,
   Part,
@@ -20,11 +20,11 @@ export type InputOf<S, Part, Name, Plain = unknown> = IfDeclared<
   Plain
 >
 
-/** What the function of a service or job returns, without the promise. */
+/** The awaited return type of a service or job. */
 export type ReturnOf<S, Part, Name> =
   NonNullable<ValueIn<S, Part, Name>> extends (...input: never) => infer Returned ? Awaited<Returned> : never
 
-/** The result of a service or job. Of a stream it is the last value, and undefined without any. */
+/** The result type of a service or job. A stream's result is its last value, or `undefined` if it yields nothing. */
 export type ResultOf<S, Part, Name, Plain = unknown> = IfDeclared<
   S,
   Part,
@@ -36,7 +36,10 @@ export type ResultOf<S, Part, Name, Plain = unknown> = IfDeclared<
   Plain
 >
 
-/** The values that a service streams. One that does not stream sends its result, and as a job any progress. */
+/**
+ * The type of the values that a service streams. A non-streaming service sends its result, plus any progress values if
+ * it is also a job.
+ */
 export type ChunkOf<S, Name, Plain = unknown> = IfDeclared<
   S,
   'services',
@@ -50,7 +53,7 @@ export type ChunkOf<S, Name, Plain = unknown> = IfDeclared<
   Plain
 >
 
-/** The input and options of a call or job. */
+/** The input and options arguments for a call or job. */
 export type CallArguments<S, Part, Name, Options> = IfDeclared<
   S,
   Part,
@@ -58,23 +61,26 @@ export type CallArguments<S, Part, Name, Options> = IfDeclared<
   [input?: unknown, options?: Options | undefined]
 >
 
-/** The errors in results. With a schema, their type promises the code that they always have. */
+/** The type of the errors in results. They always have a `code`, but the type guarantees it only with a schema. */
 export type ErrorOf<S> = IfSchema<S, TelepathineError, ResultError>
 
-/** The names of all services and jobs; any string if the schema has no services. */
+/** The names of all services and jobs, or `string` if the schema declares no services. */
 export type ServedName<S> = NameIn<S, 'services'> | IfDeclared<S, 'jobs', NameIn<S, 'jobs'>, never>
 
-/** The part of the schema that declares a served name; `none` if neither does. */
+/** The schema section that declares a name: `services`, `jobs`, or `none` if neither does. */
 export type ServedPart<S, Name> = Name extends keyof PartOf<S, 'services'>
   ? 'services'
   : Name extends keyof PartOf<S, 'jobs'>
     ? 'jobs'
     : 'none'
 
-/** `Typed` if the schema has services or jobs; otherwise `Plain`. */
+/** Evaluates to `Typed` if the schema declares services or jobs, and to `Plain` otherwise. */
 export type IfServed<S, Typed, Plain> = IfDeclared<S, 'services', Typed, IfDeclared<S, 'jobs', Typed, Plain>>
 
-/** The name for {@link Dispatcher.serve}. Any name will do if its part is left out: `jobs` with `durable`. */
+/**
+ * The name argument to {@link Dispatcher.serve}. Any name is allowed if the schema omits the relevant section, which is
+ * `jobs` with the `durable` option and `services` otherwise.
+ */
 export type ServeName<S, Name, Durable> = IfServed<
   S,
   Name extends DeclaredName<S>
@@ -83,10 +89,10 @@ export type ServeName<S, Name, Durable> = IfServed<
   string
 >
 
-/** The names that the schema has for services and jobs. */
+/** The service and job names declared in the schema. */
 export type DeclaredName<S> = Extract<keyof PartOf<S, 'services'> | keyof PartOf<S, 'jobs'>, string>
 
-/** What the handler of a stream returns. A return value, also that of a generator, is the stream's last value. */
+/** The return type of a streaming handler. A returned value, including a generator's, is the stream's last value. */
 export type Streamed<Value> =
   | {
       /** Starts the stream. */
@@ -96,8 +102,9 @@ export type Streamed<Value> =
   | void
 
 /**
- * The handler of a name. `call.emit` takes the values that `stream` yields, or any progress of a job. The last progress
- * replaces a result of undefined, so a job with an optional result emits only values of that type.
+ * The handler type for a service or job. `call.emit` accepts the values that `stream` yields, or any progress value for
+ * a job. Because the last progress value replaces an `undefined` result, a job with an optional result can emit only
+ * values of its result type.
  */
 export type ServeHandler<S, Name, Input> = IfServed<
   S,
@@ -122,24 +129,24 @@ export type ServeHandler<S, Name, Input> = IfServed<
   Handler<Input>
 >
 
-/** The options for {@link Dispatcher.serve}, with a validator whose output suits the handler. */
+/** The options for {@link Dispatcher.serve}, typed so that the validator's output matches the handler's input. */
 export type ServeOptionsOf<S, Name, Input, Durable> = IfServed<
   S,
   ServeOptions<InputOf<S, ServedPart<S, Name>, Name, Input>> & {
-    /** See {@link ServeOptions.durable}. */
+    /** Whether the handler also processes queued jobs. See {@link ServeOptions.durable}. */
     durable?: Durable | undefined
   },
   ServeOptions<unknown extends Input ? Unchecked : Input>
 >
 
-/** The arguments after the handler. A job needs `durable`, as its handler would otherwise never run. */
+/** The arguments to `serve` after the handler. Jobs require `durable`, or their handler would never run. */
 export type ServeArguments<S, Name, Options> = IfDeclared<
   S,
   'jobs',
   ServedPart<S, Name> extends 'jobs'
     ? [
         options: {
-          /** See {@link ServeOptions.durable}. */
+          /** Whether the handler also processes queued jobs. See {@link ServeOptions.durable}. */
           durable: boolean
         } & Options,
       ]
@@ -147,5 +154,8 @@ export type ServeArguments<S, Name, Options> = IfDeclared<
   [options?: Options | undefined]
 >
 
-/** A function that ends a service. `await using` calls it and waits; `using` does not wait. Both need a schema. */
+/**
+ * A function that withdraws a service. `await using` calls it and waits for it to finish, whereas `using` doesn't wait.
+ * Both require a schema.
+ */
 export type AsyncOff<S, End> = IfSchema<S, End & AsyncDisposable & Disposable, End>

@@ -6,617 +6,670 @@ import type { PointInTime } from '../common/time/times.js'
 import type { ErrorCode } from '../common/errors.js'
 import type { Unchecked } from '../peer/schema.js'
 
-/** What a handler knows about the call or job that it serves. */
+/** The context passed to a handler for the current call or job. */
 export interface Call<Chunk = unknown> {
-  /** Name of the peer that calls. */
+  /** The caller's peer name. */
   readonly from: string
-  /** Deadline of the call, as Unix time in milliseconds; undefined when it has none. */
+  /** The call's deadline as Unix time in milliseconds, or `undefined` if it has none. */
   readonly deadline: number | undefined
   /**
-   * Aborts when the caller cancels the call or is lost, and at the deadline. A durable job outlives its sender: its
-   * signal aborts when it is cancelled or times out, or when its worker stops.
+   * Aborted when the caller cancels the call, the caller is lost or the deadline passes. A durable job outlives its
+   * sender, so its signal is instead aborted when the job is canceled or times out, or when its worker stops.
    */
   readonly signal: AbortSignal
-  /** Number of this attempt, from 1, counted over all workers. */
+  /** The attempt number, starting at 1 and counted across all workers. */
   readonly attempt: number
-  /** The caller's idempotency key; undefined when it gave none. */
+  /** The caller's idempotency key, or `undefined` if it didn't pass one. */
   readonly key: string | undefined
-  /** Whether the caller takes several values. */
+  /** Whether the caller accepts a stream of values. */
   readonly streams: boolean
   /**
-   * Sends a value to a caller that streams. Resolves when there is room for the next value. You may emit more without
-   * waiting, up to a limit.
+   * Sends a value to a streaming caller, and resolves when there is room for the next one. You can emit more values
+   * without waiting, up to a limit.
    *
-   * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`; `ERR_OVERLOAD` when too many bytes wait for a slow caller;
-   * `ERR_ABORTED` when the call is over
+   * @throws A `TelepathineError` with code `ERR_OVERLOAD` if too much data is buffered for a slow caller; `ERR_ABORTED`
+   *   if the call has already ended; `ERR_VALUE` or `ERR_TOO_LARGE`.
    */
   emit(chunk: Chunk): Promise<void>
 }
 
 /**
- * Serves a call. The caller receives the returned value, or the value of a returned promise, as the result, and a
- * thrown error as `ERR_HANDLER`.
+ * A function that handles a call. The caller receives the value that it returns or resolves to. If it throws, the call
+ * fails with `ERR_HANDLER`.
  *
- * A caller that streams receives the values of an async generator one by one, and its return value last unless that is
- * undefined. Other callers receive the last value.
+ * If the handler is an async generator, a streaming caller receives each yielded value, followed by the return value
+ * unless it is `undefined`. Other callers receive only the last value.
  *
- * Some codes of a thrown `TelepathineError` have a meaning. `ERR_DENIED` refuses the caller. With `ERR_DRAINING` the
- * work has not begun, and another worker is tried. `ERR_PEER_LOST` counts the call as lost with its worker.
+ * Throwing a `TelepathineError` with one of these codes has a special effect:
+ * - `ERR_DENIED` rejects the caller.
+ * - `ERR_DRAINING` indicates that the work hasn't started, so another worker is tried.
+ * - `ERR_PEER_LOST` treats the call as if its worker had been lost.
  */
 export type Handler<I = never> = (input: I, call: Call) => unknown
 
-/** Options of {@link Dispatcher.serve}. */
+/** Options for {@link Dispatcher.serve}. */
 export interface ServeOptions<Input = Unchecked> {
-  /** Calls and jobs that run at a time; 1 to 1,000,000, default 256. */
+  /** The maximum number of calls and jobs to run concurrently, from 1 to 1,000,000. Default: 256. */
   concurrency?: number | undefined
-  /** Calls that wait for a slot; 0 to 1,000,000, default 1,024. Further calls are refused and try another worker. */
+  /**
+   * The maximum number of calls that can wait for a free slot, from 0 to 1,000,000. Additional calls are rejected, and
+   * the caller tries another worker. Default: 1,024.
+   */
   queue?: number | undefined
-  /** Tags by which callers can choose workers. */
+  /** Tags that callers can use to select workers. */
   tags?: readonly string[] | undefined
-  /** A version that callers can see. */
+  /** The service's version, which is visible to callers. */
   version?: string | undefined
-  /** What happens to the calls of a lost caller: `cancel`, the default, or `finish`. Pushes always finish. */
+  /** Whether to `cancel` (the default) or `finish` a call if its caller is lost. Pushes always finish. */
   onCallerLost?: 'cancel' | 'finish' | undefined
-  /** Whether to run the jobs of {@link Dispatcher.enqueue} as well; default false. */
+  /** Whether the handler also processes jobs added with {@link Dispatcher.enqueue}. Default: `false`. */
   durable?: boolean | undefined
   /**
-   * Checks each input, as a schema of zod or valibot does. The handler gets what the schema makes of it. An invalid
-   * input fails with `ERR_VALUE` before the handler runs, and a job becomes a dead letter at once.
+   * An input validator, such as a Zod or Valibot schema. The handler receives the validator's output. Invalid input
+   * fails with `ERR_VALUE` before the handler runs, and a job with invalid input immediately becomes a dead letter.
    */
   input?: StandardSchema<unknown, Input> | undefined
 }
 
-/** Withdraws a service: refuses new calls, and resolves when the admitted ones are answered. */
+/** Withdraws a service. New calls are rejected, and the promise resolves once accepted calls have finished. */
 export type Withdraw = (options?: WithdrawOptions) => Promise<void>
 
-/** Options of {@link Withdraw} and {@link Dispatcher.stop}. */
+/** Options for {@link Withdraw} and {@link Dispatcher.stop}. */
 export interface WithdrawOptions {
-  /** Milliseconds after which running calls are aborted; default 30,000. */
+  /** How long to wait for running calls before aborting them, in milliseconds. Default: 30,000. */
   grace?: number | undefined
 }
 
-/** A peer that serves a name. */
+/** Information about a worker, which is a peer that provides a service. */
 export interface WorkerInfo {
-  /** Name of the peer. */
+  /** The worker's peer name. */
   readonly peer: string
-  /** The load that the peer reports; see {@link Dispatcher.status}. */
+  /** The load reported by the worker. See {@link Dispatcher.status}. */
   readonly load: unknown
-  /** The tags of the service. */
+  /** The tags that the worker passed to `serve`. */
   readonly tags: readonly string[]
-  /** The version of the service; undefined when it has none. */
+  /** The version that the worker passed to `serve`, or `undefined` if it didn't pass one. */
   readonly version: string | undefined
 }
 
 /**
- * Chooses a worker among candidates. Returns one worker or several in order of preference, as objects or by name;
- * nothing when none is suitable.
+ * A custom function for selecting a worker. Return one candidate, or several in order of preference, either as objects
+ * or as peer names. Return nothing if none is suitable.
  */
 export type Selector = (
   candidates: readonly WorkerInfo[],
 ) => WorkerInfo | string | readonly (WorkerInfo | string)[] | null | undefined
 
 /**
- * How to choose a worker:
+ * The strategy for selecting a worker:
  *
- * - `p2c`, the default: the less busy of two random workers
- * - `least-loaded`: the worker that reports the least load
- * - `random`, `round-robin`
- * - `{ key }`: the same worker for the same key, until a worker joins or leaves
- * - `all`: every worker, for {@link Dispatcher.gather} and {@link Dispatcher.push}
- * - a function
+ * - `p2c` (the default): The less busy of two random workers.
+ * - `least-loaded`: The worker that reports the lowest load.
+ * - `random`: A random worker.
+ * - `round-robin`: Each worker in turn.
+ * - `{ key }`: The same worker for a given key, until a worker joins or leaves.
+ * - `all`: Every worker. For use with {@link Dispatcher.gather} and {@link Dispatcher.push}.
+ * - A custom {@link Selector} function.
  */
 export type Select = Policy | 'all' | ByKey | Selector
 
 /**
- * Chooses the same worker for the same key, until a worker joins or leaves (rendezvous hashing). The worker begins the
- * calls of one caller and key in order. While it is full they wait, or fail with `ERR_BUSY`.
+ * Sticky routing by rendezvous hashing: a given key goes to the same worker until a worker joins or leaves. Calls with
+ * the same caller and key start in order. If the worker is at capacity, they wait or fail with `ERR_BUSY`.
  */
 export interface ByKey {
-  /** Any text. */
+  /** The routing key, which can be any string. */
   readonly key: string
 }
 
-/** The tags that a worker must have. An empty list sets no condition. */
+/** Filters workers by tag. An empty list is ignored. */
 export interface TagChoice {
-  /** At least one of these. */
+  /** The worker must have at least one of these tags. */
   readonly any?: readonly string[] | undefined
-  /** All of these. */
+  /** The worker must have all of these tags. */
   readonly all?: readonly string[] | undefined
 }
 
-/** Options of all calls. */
+/** Options common to all calls. */
 export interface CallOptions {
-  /** How to choose the worker; see {@link Select}. Without it, by `key` if there is one, or else `p2c`. */
+  /** How to select a worker (see {@link Select}). Defaults to routing by `key` if one is set, and `p2c` otherwise. */
   select?: Select | undefined
-  /** Name of the only peer that may serve the call. */
+  /** Restricts the call to the peer with this name. */
   target?: string | undefined
-  /** Only workers with one of these tags; see {@link TagChoice} for other conditions. */
+  /** Restricts the call to workers with at least one of these tags. See {@link TagChoice} for other conditions. */
   tags?: readonly string[] | TagChoice | undefined
   /**
-   * Milliseconds until the call fails with `ERR_TIMEOUT`; default 30,000, and no limit for a stream. 0 and Infinity set
-   * no limit. A call that a handler makes ends at the latest with the call that the handler serves.
+   * How long until the call fails with `ERR_TIMEOUT`, in milliseconds. Use 0 or `Infinity` for no limit. A call made
+   * from inside a handler can't outlast the call being handled. Default: 30,000, or no limit for a stream.
    *
-   * For a push, a given timeout includes the wait at the worker. The default limits the admission, and starts anew
-   * when the handler begins.
+   * For a push, an explicit timeout includes the time spent queued on the worker. The default timeout applies until the
+   * push is accepted, and restarts when the handler starts.
    */
   timeout?: number | undefined
-  /** Cancels the call, also at the worker, when it aborts. */
+  /** Aborting this signal cancels the call on both the caller and the worker. */
   signal?: AbortSignal | undefined
   /**
-   * Whether the call may be executed more than once; default false. If so, it is retried when its worker is lost, up to
-   * three attempts in all.
+   * Whether the call is safe to run more than once. If so, it is retried when its worker is lost, for up to three
+   * attempts in total. Default: `false`.
    */
   idempotent?: boolean | undefined
   /**
-   * Idempotency key of 1 to 200 bytes. A worker that gets a call with the same key again returns the same result, or
-   * waits for the running call; it refuses another input (`ERR_KEY_REUSED`).
+   * An idempotency key, 1 to 200 bytes long. If a worker receives the same key again, it returns the earlier result, or
+   * waits for the original call if it is still running. Reusing a key with different input fails with `ERR_KEY_REUSED`.
    *
-   * Workers do not share their keys, so calls with the same key go to the same worker, as with {@link ByKey}.
+   * Workers don't share these keys, so calls with the same key are routed to the same worker, as with {@link ByKey}.
    */
   key?: string | undefined
   /**
-   * Number of random workers, 2 to 8, that are asked for their load before the least busy gets the call. This pays off
-   * when calls take ten times as long as a round trip. Not together with `target`, `key`, or `select` other than `p2c`.
+   * The number of random workers, from 2 to 8, to ask for their load before sending the call to the least busy one.
+   * This is worthwhile when calls take ten times as long as a round trip. Can't be combined with `target`, `key` or a
+   * `select` other than `p2c`.
    */
   probe?: number | undefined
   /**
-   * Whether the call waits for room when `maxPending` calls are under way, instead of failing with `ERR_OVERLOAD`;
-   * default false. The time counts towards `timeout`, and at most `maxPending` calls wait. For requests, and for pushes
-   * to one worker.
+   * Whether to wait for capacity instead of failing with `ERR_OVERLOAD` when `maxPending` calls are in flight. The wait
+   * counts toward `timeout`, and at most `maxPending` calls can wait. Applies to requests and single-worker pushes.
+   * Default: `false`.
    */
   wait?: boolean | undefined
-  /** Whether the call inherits neither deadline nor abort from the handler that makes it; default false. */
+  /** If `true`, a call made inside a handler doesn't inherit its deadline or cancellation. Default: `false`. */
   detached?: boolean | undefined
 }
 
-/** Options of {@link Dispatcher.gather}. */
+/** Options for {@link Dispatcher.gather}. */
 export interface GatherOptions extends Omit<CallOptions, 'timeout' | 'idempotent' | 'key' | 'probe' | 'wait'> {
-  /** Milliseconds until peers without an answer count as missing; default 30,000. 0 and Infinity set no limit. */
+  /**
+   * How long to wait before reporting peers that haven't responded as missing, in milliseconds. Use 0 or `Infinity` for
+   * no limit. Default: 30,000.
+   */
   ttl?: number | undefined
-  /** Number of results after which the other calls are cancelled. Without it, all peers are awaited. */
+  /** The number of results to collect before canceling the remaining calls. If omitted, waits for all peers. */
   need?: number | undefined
-  /** Whether the result may be empty; default false, which fails with `ERR_NO_WORKER` when no peer serves the name. */
+  /** Whether to return an empty result instead of `ERR_NO_WORKER` if no peer serves the name. Default: `false`. */
   allowEmpty?: boolean | undefined
 }
 
-/** An error in a result. It is always a `TelepathineError`; the type also takes the plain error of a mock. */
+/** An error in a result. At runtime it is always a `TelepathineError`, but the type lets mocks use a plain error. */
 export interface ResultError extends Error {
-  /** What went wrong. */
+  /** Identifies the kind of error. */
   code?: ErrorCode | (string & {}) | undefined
 }
 
-/** One peer's answer: its result, or the error that its handler threw. */
+/** One peer's response to `gather`: either a result or the error that its handler threw. */
 export type GatherOutcome<T = unknown, E = ResultError> = Answer<T> | ErrorAnswer<E>
 
-/** A peer's result. */
+/** A successful response to `gather` from one peer. */
 export interface Answer<T = unknown> {
-  /** Name of the peer. */
+  /** The name of the peer that responded. */
   readonly peer: string
-  /** The result. */
+  /** The handler's result. */
   readonly value: T
-  /** Always undefined. */
+  /** Always `undefined` in a successful response. */
   readonly error?: undefined
 }
 
-/** The error that a peer's handler threw. */
+/** A response to `gather` from a peer whose handler threw. */
 export interface ErrorAnswer<E = ResultError> {
-  /** Name of the peer. */
+  /** The name of the peer that responded. */
   readonly peer: string
-  /** A {@link CallError} with `ERR_HANDLER`. */
+  /** A {@link CallError} with code `ERR_HANDLER`. */
   readonly error: E
-  /** Always undefined. */
+  /** Always `undefined` in an error response. */
   readonly value?: undefined
 }
 
 /**
- * The values of a streamed call, in order, as an async iterator. It ends with the call. When the call fails, the
- * iterator throws after the values that have arrived. Leaving the loop cancels the call.
+ * An async iterator that yields a streaming call's values in order, and ends when the call does. If the call fails, it
+ * yields the values already received and then throws. Exiting the loop cancels the call.
  */
 export interface ValueStream<T = unknown> extends AsyncIterableIterator<T>, AsyncDisposable {
-  /** Cancels the call and drops the unread values. */
+  /** Cancels the call and discards any unread values. */
   return(): Promise<IteratorResult<T>>
   /** Returns the stream itself. */
   [Symbol.asyncIterator](): this
 }
 
 /**
- * The answers of many peers to one call, as an async iterator in the order that they arrive. Leaving the loop cancels
- * the calls under way.
+ * An async iterator that yields each peer's response to `gather` as it arrives. Exiting the loop cancels any calls
+ * still in flight.
  */
 export interface Gathered<T = unknown, E = ResultError>
   extends AsyncIterableIterator<GatherOutcome<T, E>>, AsyncDisposable {
-  /** Resolves to all answers once the last has arrived. Rejects with `ERR_NO_WORKER` when no peer serves the name. */
+  /** Resolves to all responses once the last one arrives. Rejects with `ERR_NO_WORKER` if no peer serves the name. */
   result(): Promise<GatherResult<T, E>>
-  /** Cancels the calls under way. */
+  /** Cancels any calls still in flight. */
   return(): Promise<IteratorResult<GatherOutcome<T, E>>>
   /** Returns the iterator itself. */
   [Symbol.asyncIterator](): this
 }
 
-/** A peer that did not answer. */
+/** A peer that didn't respond to `gather`. */
 export interface Missing {
-  /** Name of the peer. */
+  /** The name of the peer that didn't respond. */
   readonly peer: string
-  /** Error code, such as `ERR_TIMEOUT`, `ERR_PEER_LOST`, `ERR_BUSY` or `ERR_ABORTED`. */
+  /** The error code, such as `ERR_TIMEOUT`, `ERR_PEER_LOST`, `ERR_BUSY` or `ERR_ABORTED`. */
   readonly reason: string
 }
 
-/** All answers of a {@link Dispatcher.gather}. */
+/** The responses collected by {@link Dispatcher.gather}. */
 export interface GatherResult<T = unknown, E = ResultError> {
-  /** Results by peer. */
+  /** The results, keyed by peer name. */
   readonly results: ReadonlyMap<string, T>
-  /** Errors that handlers threw, by peer. */
+  /** The errors thrown by handlers, keyed by peer name. */
   readonly errors: ReadonlyMap<string, E>
-  /** Peers that did not answer. */
+  /** The peers that didn't respond. */
   readonly missing: readonly Missing[]
-  /** Whether every peer answered, with a result or an error. */
+  /** Whether every peer responded with either a result or an error. */
   readonly complete: boolean
 }
 
-/** Options of {@link Dispatcher.waitFor}. */
+/** Options for {@link Dispatcher.waitFor}. */
 export interface WaitOptions {
-  /** Number of workers to wait for; default 1. */
+  /** The number of workers to wait for. Default: 1. */
   count?: number | undefined
-  /** Milliseconds until the wait fails with `ERR_TIMEOUT`; default 30,000. 0 and Infinity set no limit. */
+  /**
+   * How long to wait before failing with `ERR_TIMEOUT`, in milliseconds. Use 0 or `Infinity` for no limit.
+   * Default: 30,000.
+   */
   timeout?: number | undefined
-  /** Ends the wait when it aborts. */
+  /** Aborting this signal cancels the wait. */
   signal?: AbortSignal | undefined
 }
 
-/** Options of {@link Dispatcher.enqueue}. */
+/** Options for {@link Dispatcher.enqueue}. */
 export interface EnqueueOptions {
   /**
-   * Key of 1 to 200 bytes, which makes it safe to enqueue again after an error. A job whose key the queue knows is not
-   * stored again, regardless of its input, and has the same token. The queue knows jobs that wait, run, are dead
-   * letters, or are done and not forgotten.
+   * An idempotency key, 1 to 200 bytes long, that makes it safe to retry `enqueue` after an error. If a job with this
+   * key already exists, `enqueue` returns its token instead of storing another, even if the input differs. This applies
+   * while that job is waiting, running, a dead letter, or finished and still retained.
    */
   key?: string | undefined
   /**
-   * Id of 1 to 200 bytes that is free again when its job has ended. If a job of this name and id waits, `enqueue`
-   * returns its token. If one runs, the new job begins after it. Not with `key` or `after`, and only in a folder, in
-   * memory and on PostgreSQL (`ERR_OPTION`).
+   * A deduplication ID, 1 to 200 bytes long, that can be reused once its job has finished. If a job with the same name
+   * and ID is waiting, `enqueue` returns its token. If one is running, the new job starts after it.
+   *
+   * Requires a directory, in-memory or PostgreSQL queue, and can't be combined with `key` or `after`. Otherwise,
+   * `enqueue` rejects with `ERR_OPTION`.
    */
   dedupe?: string | undefined
-  /** With `dedupe`: a job that waits gets this input and these options, and keeps its token. Default false. */
+  /**
+   * Whether to replace the input and options of a waiting job with the same `dedupe` ID. The job keeps its token.
+   * Default: `false`.
+   */
   replace?: boolean | undefined
-  /** Milliseconds before the job may begin; default 0, at most a year. */
+  /** How long to wait before the job can start, in milliseconds, up to one year. Default: 0. */
   delay?: number | undefined
-  /** Attempts until the job becomes a dead letter; 1 to 1,000, default 5. */
+  /** The maximum number of attempts before the job becomes a dead letter, from 1 to 1,000. Default: 5. */
   attempts?: number | undefined
   /**
-   * Longest pause after the first failed attempt, in milliseconds; default 1,000. It doubles with each further failure,
-   * up to five minutes; a longer `backoff` is not shortened. The actual pause is random, between half of that time and
-   * all of it.
+   * The delay before the first retry, in milliseconds. It doubles after each additional failure, up to five minutes,
+   * although a `backoff` longer than that isn't reduced. Jitter makes each actual delay 50% to 100% of this value.
+   * Default: 1,000.
    */
   backoff?: number | undefined
-  /** 0, the default, to 10; higher priorities go first. Engines without priorities refuse others with `ERR_OPTION`. */
+  /**
+   * The job's priority, from 0 (the default) to 10. Higher priorities run first. Queue engines that don't support
+   * priorities reject nonzero values with `ERR_OPTION`.
+   */
   priority?: number | undefined
-  /** Unix time in milliseconds. A job that has not begun by then ends with `ERR_TIMEOUT`. */
+  /** When the job expires, as Unix time in milliseconds. If it hasn't started by then, it fails with `ERR_TIMEOUT`. */
   expiresAt?: number | undefined
   /**
-   * Longest time of an attempt, in milliseconds; default none. Then `call.signal` aborts and the attempt has failed.
-   * The next one may begin before a handler that ignores the signal has ended.
+   * The time limit per attempt, in milliseconds. When it elapses, `call.signal` is aborted and the attempt fails. If
+   * the handler ignores the signal, it can overlap with the next attempt. Default: none.
    */
   timeout?: number | undefined
   /**
-   * Tokens of up to 1,000 jobs that must be done before. If one of them fails, this job becomes a dead letter. Not with
-   * RabbitMQ (`ERR_OPTION`).
+   * The tokens of up to 1,000 jobs that must succeed before this one starts. If any of them fails, this job becomes a
+   * dead letter. RabbitMQ rejects this option with `ERR_OPTION`.
    */
   after?: readonly string[] | undefined
   /**
-   * A client of `pg`, or any object with `query(text, values)`, with an open transaction in the queue's database. The
-   * job is stored if and only if that transaction commits. Only with PostgreSQL (`ERR_OPTION`).
+   * Enqueues the job as part of your PostgreSQL transaction, so that it is stored if and only if the transaction
+   * commits. Pass a `pg` client, or any object with `query(text, values)`, that has an open transaction in the queue's
+   * database. Other queue engines reject this option with `ERR_OPTION`.
    */
   client?: DatabaseClient | undefined
 }
 
-/** Options of {@link Dispatcher.schedule}. */
+/** Options for {@link Dispatcher.schedule}. */
 export interface ScheduleOptions {
   /**
-   * Identifies the schedule in its queue, so that one name can have several; default: the name. 1 to 200 bytes. An id
-   * that belongs to a schedule of another name is refused.
+   * The schedule's ID within the queue, 1 to 200 bytes long. Set it to create several schedules for one job name. An ID
+   * that is already used for a different job name is rejected. Default: the job name.
    */
   id?: string | undefined
-  /** The time zone of a cron expression, such as `Europe/Berlin`; default `UTC`, on every machine. */
+  /** The cron expression's time zone, such as `Europe/Berlin`. Default: `UTC`, regardless of the machine's zone. */
   timeZone?: string | undefined
   /**
-   * What happens to times that passed more than ten seconds ago, while no peer ran: one job for the last of them, a job
-   * for each, or none. Default `last`.
+   * How to handle runs that are more than ten seconds overdue because no peer was running: enqueue a job for the `last`
+   * one, for `all` of them or for `none`. Default: `last`.
    */
   missed?: 'last' | 'all' | 'none' | undefined
-  /** With `skip`, a time gets no job while the last job of the schedule waits or runs on any peer. Default `allow`. */
+  /**
+   * Whether to `allow` or `skip` a run if the schedule's previous job is still waiting or running on any peer.
+   * Default: `allow`.
+   */
   overlap?: 'allow' | 'skip' | undefined
-  /** Milliseconds after its time at which a job is no longer begun, from 1,000 to a year; default Infinity. */
+  /**
+   * How long after its scheduled time a job can still start, in milliseconds, from 1,000 ms to one year.
+   * Default: Infinity.
+   */
   expiresAfter?: number | undefined
-  /** Attempts of each job, as in {@link EnqueueOptions.attempts}. */
+  /** The maximum number of attempts per job. See {@link EnqueueOptions.attempts}. */
   attempts?: number | undefined
-  /** Pause after a failed attempt, as in {@link EnqueueOptions.backoff}. */
+  /** The delay before the first retry, in milliseconds. See {@link EnqueueOptions.backoff}. */
   backoff?: number | undefined
-  /** Priority of each job, as in {@link EnqueueOptions.priority}. */
+  /** The priority of each job. See {@link EnqueueOptions.priority}. */
   priority?: number | undefined
-  /** Longest time of an attempt, as in {@link EnqueueOptions.timeout}. */
+  /** The time limit per attempt, in milliseconds. See {@link EnqueueOptions.timeout}. */
   timeout?: number | undefined
 }
 
-/** A schedule in the queue. Times are unix time in milliseconds. */
+/** Information about a schedule in the queue. Timestamps are Unix time in milliseconds. */
 export interface ScheduleInfo<E = ResultError> {
-  /** See {@link ScheduleOptions.id}. */
+  /** The schedule's ID. See {@link ScheduleOptions.id}. */
   readonly id: string
-  /** The name of its jobs. */
+  /** The name of the jobs that the schedule enqueues. */
   readonly name: string
-  /** The cron expression, the interval in milliseconds, or the date in ISO 8601. */
+  /** The cron expression, the interval in milliseconds or the ISO 8601 date. */
   readonly when: string | number
-  /** The time zone of the cron expression. */
+  /** The cron expression's time zone. */
   readonly timeZone: string | undefined
-  /** See {@link ScheduleOptions.missed}. */
+  /** How missed runs are handled. See {@link ScheduleOptions.missed}. */
   readonly missed: 'last' | 'all' | 'none'
-  /** See {@link ScheduleOptions.overlap}. */
+  /** Whether runs can overlap. See {@link ScheduleOptions.overlap}. */
   readonly overlap: 'allow' | 'skip'
-  /** See {@link ScheduleOptions.expiresAfter}; undefined if its jobs do not expire. */
+  /** The {@link ScheduleOptions.expiresAfter} option in milliseconds, or `undefined` if the jobs don't expire. */
   readonly expiresAfter: number | undefined
-  /** Whether the schedule issues no jobs until it is resumed. */
+  /** Whether the schedule is paused. If so, it enqueues no jobs until it is resumed. */
   readonly isPaused: boolean
-  /** The next time; undefined after the last, and while it is paused. */
+  /** The next run as Unix time in milliseconds, or `undefined` if the schedule is paused or has no more runs. */
   readonly nextAt: number | undefined
-  /** The time of the last job; undefined before the first. */
+  /** The most recent run as Unix time in milliseconds, or `undefined` if there hasn't been one. */
   readonly lastAt: number | undefined
-  /** The token of the last job. */
+  /** The most recent job's token. */
   readonly lastToken: string | undefined
-  /** How the last job ended; undefined before that, and when its outcome is forgotten. */
+  /** The most recent job's outcome, or `undefined` if it hasn't finished or its outcome is no longer retained. */
   readonly lastOutcome: 'done' | 'failed' | undefined
-  /** Why the last job failed. */
+  /** The most recent job's error, if it failed. */
   readonly lastError: E | undefined
 }
 
-/** Options of {@link Dispatcher.outcome}. */
+/** Options for {@link Dispatcher.outcome}. */
 export interface OutcomeOptions {
-  /** Milliseconds until the wait fails with `ERR_TIMEOUT`. Without it, or with 0, there is no limit. */
+  /** How long to wait before failing with `ERR_TIMEOUT`, in milliseconds. If omitted or 0, there is no limit. */
   timeout?: number | undefined
-  /** Ends the wait when it aborts; the job goes on. */
+  /** Aborting this signal cancels the wait, but not the job. */
   signal?: AbortSignal | undefined
 }
 
-/** The outcome of a job: its result, or the error that {@link Dispatcher.outcome} rejects with. */
+/** A job's outcome: either its result or the error that {@link Dispatcher.outcome} rejects with. */
 export type Settled<T = unknown, E = ResultError> = Done<T> | GivenUp<E>
 
-/** The outcome of a job that is done. */
+/** The outcome of a successful job. */
 export interface Done<T = unknown> {
-  /** The result. */
+  /** The job's result. */
   readonly value: T
-  /** Always undefined. */
+  /** Always `undefined` for a successful job. */
   readonly error?: undefined
 }
 
-/** The outcome of a job that failed. */
+/** The outcome of a failed job. */
 export interface GivenUp<E = ResultError> {
-  /** Why it failed. */
+  /** The error that the job failed with. */
   readonly error: E
-  /** Always undefined. */
+  /** Always `undefined` for a failed job. */
   readonly value?: undefined
 }
 
-/** Numbers of jobs of one name in the queue; undefined where the engine cannot count them. */
+/** The job counts for one job name. A count is `undefined` if the queue engine can't provide it. */
 export interface QueueInfo {
-  /** The name that the jobs were enqueued with. */
+  /** The job name passed to `enqueue`. */
   readonly name: string
-  /** Jobs that may begin now. */
+  /** The number of jobs that are ready to start. */
   readonly waiting: number
-  /** Jobs that wait for their time, after a delay or a failed attempt. */
+  /** The number of jobs waiting for a delay or retry backoff to elapse. */
   readonly delayed: number | undefined
-  /** Jobs that workers hold. */
+  /** The number of jobs claimed by workers. */
   readonly running: number | undefined
-  /** Dead letters. */
+  /** The number of dead letters. */
   readonly dead: number | undefined
   /**
-   * Jobs of a later release, which this peer cannot read, or undefined. They wait for a worker of that
-   * release, and count among the others as well.
+   * The number of jobs that this peer can't read because a newer release enqueued them, or `undefined`. They wait for a
+   * worker running that release, and are also included in the other counts.
    */
   readonly unreadable?: number
-  /** True while {@link Dispatcher.pause} keeps the jobs from being begun; otherwise undefined. */
+  /** `true` if these jobs are paused by {@link Dispatcher.pause}, and `undefined` otherwise. */
   readonly isPaused?: boolean
-  /** How many of them may begin in a second, if {@link Dispatcher.limit} limits that; otherwise undefined. */
+  /** The rate limit set by {@link Dispatcher.limit} in jobs started per second, or `undefined` if there is none. */
   readonly perSecond?: number
-  /** The peers that serve this name from another queue, and so never get these jobs; undefined without any. */
+  /**
+   * The peers that never receive these jobs because they serve this name from a different queue, or `undefined` if
+   * there are none.
+   */
   readonly otherQueues?: readonly string[]
 }
 
-/** The condition of one name in the queue; see {@link Dispatcher.overview}. */
+/** The status of one job name in the queue, returned by {@link Dispatcher.overview}. */
 export interface QueueOverview extends QueueInfo {
-  /** The live peers of this cluster that take these jobs. */
+  /** The live peers in this cluster that process these jobs. */
   readonly workers: readonly string[]
-  /** Whether jobs wait without a pause, while none runs and the cluster has no worker. On JetStream, any job counts. */
+  /**
+   * Whether jobs are waiting and not paused, but none is running and the cluster has no worker for them. On JetStream,
+   * running jobs are also treated as waiting.
+   */
   readonly isUnserved: boolean
   /**
-   * Since about when the oldest waiting job is due, unix time in milliseconds. Undefined if none waits, and on
-   * JetStream and RabbitMQ.
+   * Approximately when the oldest waiting job became due, as Unix time in milliseconds. It is `undefined` if no job is
+   * waiting, and always on JetStream and RabbitMQ.
    */
   readonly oldestDueAt: number | undefined
-  /** The counts that are only lower bounds. */
+  /** The names of the counts that are lower bounds rather than exact. */
   readonly atLeast: readonly ('waiting' | 'delayed' | 'running' | 'dead')[]
 }
 
-/** What became of a job. A field is absent if the queue does not have it: a finished job keeps only its outcome. */
+/** A job's status. Fields that the queue doesn't have are omitted, and a finished job retains only its outcome. */
 export interface JobStatus<E = ResultError> extends Partial<JobInfo<E>> {
-  /** The token of the job. */
+  /** The job's token. */
   readonly token: string
   /**
-   * `failed` is final, unlike `dead`: the job was cancelled or discarded, or has expired. JetStream reports a delayed
-   * job as `waiting`. RabbitMQ cannot tell a job that waits from one that does not exist: both are `unknown`.
+   * The job's state. Unlike `dead`, `failed` is final: the job was canceled, was discarded or expired. JetStream
+   * reports delayed jobs as `waiting`. RabbitMQ can't distinguish a waiting job from a nonexistent one, and reports
+   * both as `unknown`.
    */
   readonly state: 'waiting' | 'delayed' | 'running' | 'dead' | 'done' | 'failed' | 'unknown'
-  /** The name that it was enqueued with. */
+  /** The job name passed to `enqueue`. */
   readonly name?: string
-  /** The result of a job that is done, unless it is large. */
+  /** The job's result, if it succeeded. Omitted if it is too large (see `isLarge`). */
   readonly result?: unknown
-  /** Whether the input or result is left out for its size: above 256 KiB, or above 16 KiB in a list. */
+  /** Whether the input or result was omitted because it exceeds 256 KiB, or 16 KiB when listing jobs. */
   readonly isLarge?: boolean
-  /** On PostgreSQL, when it was finished; unix time in milliseconds. It is exact if all peers have the same `keep`. */
+  /**
+   * When the job finished, as Unix time in milliseconds. Available only on PostgreSQL, and exact if all peers use the
+   * same `keep` option.
+   */
   readonly finishedAt?: number
 }
 
-/** Options of {@link Dispatcher.finished}. */
+/** Options for {@link Dispatcher.finished}. */
 export interface FinishedOptions {
-  /** Most jobs of a page; 1 to 1,000, default 100. */
+  /** The maximum number of jobs per page, from 1 to 1,000. Default: 100. */
   limit?: number | undefined
-  /** The `next` of the page before. */
+  /** The pagination cursor. Pass the previous page's `next` value. */
   from?: string | undefined
 }
 
 /** A page of finished jobs. */
 export interface FinishedPage<E = ResultError> {
-  /** The jobs, the last to finish first. */
+  /** The jobs on this page, most recently finished first. */
   readonly jobs: readonly JobStatus<E>[]
-  /** For {@link FinishedOptions.from}; undefined after the last page. */
+  /** The cursor to pass as {@link FinishedOptions.from} for the next page, or `undefined` on the last page. */
   readonly next: string | undefined
-  /** The list covers only this many of the newest outcomes of all names: 10,000. */
+  /** How many of the most recent outcomes, across all job names, the listing covers. Always 10,000. */
   readonly among: number
 }
 
-/** Options of {@link Dispatcher.discardAll}. */
+/** Options for {@link Dispatcher.discardAll}. */
 export interface DiscardOptions {
   /**
-   * Only jobs that were enqueued before this time: a Date, unix time in milliseconds, or ISO 8601, such as
-   * `2026-03-01` (UTC) or `2026-03-01T08:00+01:00`. Any other value is refused, even `undefined`.
+   * Discards only jobs enqueued before this time. Pass a `Date`, Unix time in milliseconds, or an ISO 8601 string such
+   * as `2026-03-01` (UTC) or `2026-03-01T08:00+01:00`. Any other value is rejected, including an explicit `undefined`.
    */
   before?: PointInTime
-  /** Whether to count only, among the oldest 10,000 dead letters; default false. */
+  /** If `true`, counts matches among the oldest 10,000 dead letters without discarding them. Default: `false`. */
   dryRun?: boolean | undefined
 }
 
 /** The result of {@link Dispatcher.discardAll}. */
 export interface Discarded {
-  /** How many dead letters were discarded, or would be. */
+  /** The number of dead letters that were discarded or, in a dry run, would have been. */
   readonly count: number
-  /** Whether a dry run has left dead letters unread, so that the count is a lower bound. */
+  /** Whether a dry run stopped before reading all dead letters, which makes `count` a lower bound. */
   readonly isCut: boolean
 }
 
-/** Options of {@link Dispatcher.jobs}. */
+/** Options for {@link Dispatcher.jobs}. */
 export interface JobsOptions {
-  /** Default `waiting`. */
+  /** The state of the jobs to list. Default: `waiting`. */
   state?: 'waiting' | 'delayed' | 'running' | 'dead' | undefined
-  /** Most jobs of a page; 1 to 1,000, default 100. */
+  /** The maximum number of jobs per page, from 1 to 1,000. Default: 100. */
   limit?: number | undefined
-  /** The `next` of the page before. */
+  /** The pagination cursor. Pass the previous page's `next` value. */
   from?: string | undefined
-  /** Whether jobs also have their input, attempts, worker and error, as far as those are known. Default false. */
+  /** Whether to include each job's input, attempts, worker and error, where known. Default: `false`. */
   details?: boolean | undefined
-  /** Which dead letters come first, by the order of enqueuing; default `oldest`. `newest` needs the state `dead`. */
+  /** Which dead letters to list first, in enqueue order. `newest` requires `state: 'dead'`. Default: `oldest`. */
   order?: 'oldest' | 'newest' | undefined
   /**
-   * A folder keeps the delayed jobs of all names in one list. With `bounded`, a page ends after 20,000 jobs of other
-   * names, so it may be short or empty although it has a `next`. Default false.
+   * Whether to end a page after scanning 20,000 jobs with other names, in which case it can be short or empty and still
+   * have a `next` cursor. This applies to directory queues, which keep all delayed jobs in one list. Default: `false`.
    */
   bounded?: boolean | undefined
 }
 
 /** A page of jobs. */
 export interface JobsPage<E = ResultError> {
-  /** The jobs, in the order in which they are due; those that run, in the order of their tokens. */
+  /** The jobs on this page, ordered by due time. Running jobs are ordered by token. */
   readonly jobs: readonly JobInfo<E>[]
-  /** For {@link JobsOptions.from}; undefined after the last page. */
+  /** The cursor to pass as {@link JobsOptions.from} for the next page, or `undefined` on the last page. */
   readonly next: string | undefined
 }
 
-/** A job in the queue. */
+/** Information about a job in the queue. */
 export interface JobInfo<E = ResultError> {
-  /** The token of the job. */
+  /** The job's token. */
   readonly token: string
-  /** The key; undefined when it has none. */
+  /** The job's idempotency key, or `undefined` if it has none. */
   readonly key: string | undefined
-  /** Name of the peer that enqueued it. */
+  /** The name of the peer that enqueued the job. */
   readonly from: string
-  /** Unix time in milliseconds. */
+  /** When the job was enqueued, as Unix time in milliseconds. */
   readonly enqueuedAt: number
-  /** When its delay ends, unix time in milliseconds; undefined unless it is delayed. */
+  /** When the job's delay ends, as Unix time in milliseconds, or `undefined` if it isn't delayed. */
   readonly dueAt: number | undefined
-  /** What the handler last passed to `call.emit`, up to 16 KiB; {@link Dispatcher.progress} returns larger values. */
+  /**
+   * The last value that the handler passed to `call.emit`, up to 16 KiB. Use {@link Dispatcher.progress} to read larger
+   * values.
+   */
   readonly progress?: unknown
-  /** The input, unless it is large. This field and the following ones need {@link JobsOptions.details}. */
+  /** The job's input, unless it is too large. `jobs()` includes it only with {@link JobsOptions.details}. */
   readonly input?: unknown
-  /** Whether the input has more than 16 KiB. */
+  /** Whether the input exceeds 16 KiB. `jobs()` includes this only with the `details` option. */
   readonly isLarge?: boolean
-  /** Attempts that were begun, a running one included. */
+  /** The number of attempts started, counting a running one. `jobs()` includes it only with the `details` option. */
   readonly attempts?: number
-  /** Most attempts. */
+  /** The maximum number of attempts. `jobs()` includes it only with the `details` option. */
   readonly attemptsMax?: number
-  /** Name of the peer that runs it, or that gave up a dead letter. */
+  /**
+   * The name of the peer that is running the job, or that turned it into a dead letter. `jobs()` includes it only with
+   * the `details` option.
+   */
   readonly worker?: string
-  /** The error of a dead letter. */
+  /** The job's error, if it is a dead letter. `jobs()` includes it only with the `details` option. */
   readonly error?: E
 }
 
-/** Options of {@link Dispatcher.dead}. */
+/** Options for {@link Dispatcher.dead}. */
 export interface DeadOptions {
-  /** Most dead letters to return; 1 to 10,000, default 100. */
+  /** The maximum number of dead letters to return, from 1 to 10,000. Default: 100. */
   limit?: number | undefined
-  /** Whether to read inputs above 256 KiB as well; default true. */
+  /** Whether to include inputs larger than 256 KiB. Default: `true`. */
   large?: boolean | undefined
-  /** Which jobs come first; default `oldest`. */
+  /** Which dead letters to list first. Default: `oldest`. */
   order?: 'oldest' | 'newest' | undefined
 }
 
-/** A dead letter: a job that failed in its last attempt. */
+/** A dead letter, which is a job whose final attempt failed. */
 export interface DeadJob<E = ResultError> {
-  /** The token of the job. */
+  /** The job's token. */
   readonly token: string
-  /** The name that it was enqueued with. */
+  /** The job name passed to `enqueue`. */
   readonly name: string
-  /** The input; undefined when it is large and {@link DeadOptions.large} is false. */
+  /** The job's input, or `undefined` if it exceeds 256 KiB and {@link DeadOptions.large} is `false`. */
   readonly input: unknown
-  /** Whether the input has more than 256 KiB. */
+  /** Whether the input exceeds 256 KiB. */
   readonly isLarge: boolean
-  /** The key; undefined when it has none. */
+  /** The job's idempotency key, or `undefined` if it has none. */
   readonly key: string | undefined
-  /** Name of the peer that enqueued it. */
+  /** The name of the peer that enqueued the job. */
   readonly from: string
-  /** Unix time in milliseconds. */
+  /** When the job was enqueued, as Unix time in milliseconds. */
   readonly enqueuedAt: number
-  /** Number of attempts. */
+  /** The number of attempts made. */
   readonly attempts: number
-  /** The error of the last attempt, which {@link Dispatcher.outcome} rejects with. */
+  /** The error from the final attempt, which {@link Dispatcher.outcome} rejects with. */
   readonly error: E
 }
 
-/** Counters since the first dispatcher of the peer was created, and current numbers. */
+/** Counters and gauges for calls and jobs. The counters start when the peer's first dispatcher is created. */
 export interface WorkStats {
-  /** Calls made by this peer. */
+  /** The number of calls made by this peer. */
   readonly called: number
-  /** Retries because a worker was busy. */
+  /** The number of retries caused by a busy worker. */
   readonly bounced: number
-  /** Retries because a worker was lost or leaving. */
+  /** The number of retries caused by a worker that was lost or leaving. */
   readonly retried: number
-  /** Calls and jobs begun here. */
+  /** The number of calls and jobs that have started running on this peer. */
   readonly served: number
-  /** Calls refused here because a service was full. */
+  /** The number of calls that this peer rejected because a service was at capacity. */
   readonly busy: number
-  /** Pushes that were accepted here and never begun, because of their `timeout` or a stop. */
+  /** The number of pushes that this peer accepted but never started, because of their `timeout` or a shutdown. */
   readonly dropped: number
-  /** Messages about calls that were settled or unknown. */
+  /** The number of messages received for calls that were unknown or had already settled. */
   readonly late: number
-  /** Calls of this peer that are under way. */
+  /** The number of this peer's outgoing calls that are currently in flight. */
   readonly pending: number
-  /** Calls of this dispatcher that wait for room; see the option `wait`. */
+  /** The number of this dispatcher's outgoing calls that are waiting for capacity. See the `wait` option. */
   readonly waiting: number
-  /** Calls and jobs that run or wait here. */
+  /** The number of calls and jobs currently running or queued on this peer. */
   readonly inflight: number
-  /** Bytes of inputs that wait or arrive here. */
+  /** The total size of the inputs that this peer has queued or is still receiving, in bytes. */
   readonly heldBytes: number
 }
 
-/** Options of `new Dispatcher(peer, options)`. An unknown option or an invalid value throws `ERR_OPTION`. */
+/** Options for `new Dispatcher(peer, options)`. An unknown option or an invalid value throws `ERR_OPTION`. */
 export interface DispatcherOptions {
-  /** Most calls under way from this dispatcher; 1 to 10,000,000, default 10,000. Further calls fail: `ERR_OVERLOAD`. */
+  /**
+   * The maximum number of in-flight calls from this dispatcher, from 1 to 10,000,000. Additional calls fail with
+   * `ERR_OVERLOAD`. Default: 10,000.
+   */
   maxPending?: number | undefined
-  /** Largest encoded input or output in bytes; 1,024 to 1 GiB, default 64 MiB. */
+  /** The maximum encoded size of an input or output, from 1,024 bytes to 1 GiB. Default: 64 MiB. */
   maxPayloadBytes?: number | undefined
-  /** Most bytes of inputs that wait or arrive here; default 256 MiB. Further calls are refused and go elsewhere. */
+  /**
+   * The maximum total size of the inputs that this peer has queued or is still receiving, in bytes. Additional calls
+   * are rejected, and the caller tries another worker. Default: 256 MiB.
+   */
   maxHeldBytes?: number | undefined
-  /** Whether callers and dead letters get the stack of errors, which reveals internals; default false. */
+  /**
+   * Whether to include stack traces in errors sent to callers and stored with dead letters. Stack traces reveal
+   * internal details. Default: `false`.
+   */
   stacks?: boolean | undefined
   /**
-   * The queue for durable jobs, from {@link openQueue}. All dispatchers of the peer use it, until those that were given
-   * it have stopped. A second queue fails with `ERR_BUSY`.
+   * The queue for durable jobs, from {@link openQueue}. All of the peer's dispatchers use it until every dispatcher
+   * that it was passed to has stopped. Passing a second queue for the same peer fails with `ERR_BUSY`.
    */
   queue?: Queue | undefined
 }

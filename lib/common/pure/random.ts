@@ -1,12 +1,13 @@
 /**
- * Source of random numbers. The protocol never calls `Math.random`, so that runs can be repeated. Not for cryptography.
+ * A source of random numbers. The protocol uses it instead of `Math.random` so that runs are reproducible. Not suitable
+ * for cryptography.
  */
 export interface Random {
-  /** An integer in 0 .. `n` - 1, for `n` in 1 .. 2^32. */
+  /** Returns a random integer from 0 to `n` - 1, inclusive. `n` must be from 1 to 2^32. */
   below(n: number): number
-  /** A number in [0, 1). */
+  /** Returns a random number from 0 (inclusive) to 1 (exclusive). */
   unit(): number
-  /** An independent source for another part of the program: neither changes the other's sequence. */
+  /** Creates an independent generator. Drawing numbers from either one doesn't affect the other's sequence. */
   fork(label: string): Random
 }
 

@@ -3,15 +3,18 @@ import { setTimeout as systemTimeout } from 'node:timers'
 import { outsideRequest } from '../async/context.js'
 import type { Directory } from '../disk/directory.js'
 
-/** The time and timers of a peer. The protocol itself never reads a clock: it receives `now` as an argument. */
+/** Provides a peer's time and timers. The protocol itself never reads a clock, but receives `now` as an argument. */
 export interface Clock {
-  /** Monotonic time in ms, with an arbitrary origin. */
+  /** Returns the monotonic time in milliseconds, measured from an arbitrary origin. */
   now(): number
-  /** Unix time in ms, for `expiresAt` and timestamps. May jump. */
+  /** Returns the Unix time in milliseconds, which is used for `expiresAt` and timestamps. It can jump. */
   wall(): number
-  /** Calls `run` once after `ms`; returns a function that cancels it. Does not keep the process alive. */
+  /**
+   * Calls `run` once after `ms` milliseconds, and returns a function that cancels the timer. The timer doesn't keep the
+   * process alive.
+   */
   after(ms: number, run: () => void): () => void
-  /** Calls `run` once after pending input has been read; returns a function that cancels it. */
+  /** Calls `run` once after pending input has been read. Returns a function that cancels the callback. */
   soon(run: () => void): () => void
   /**
    * For virtual time: the program may await this promise instead of advancing the clock, so the clock must advance by

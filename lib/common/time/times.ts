@@ -25,7 +25,7 @@ export function tolerateMoment(name: string, value: unknown, wall: number, code:
   return value
 }
 
-/** A point in time: a Date, unix time in milliseconds, or a text in ISO 8601. */
+/** A point in time: a `Date`, Unix time in milliseconds or an ISO 8601 string. */
 export type PointInTime = Date | number | string
 
 /**

@@ -1,7 +1,7 @@
 import { refuse } from '../arguments.js'
 import { checkMoment } from './times.js'
 
-/** A cron expression of five to seven fields, an interval in milliseconds, or a single time. */
+/** When a schedule runs: a cron expression with five to seven fields, an interval in milliseconds or a single time. */
 export type ScheduleTimes = string | number | Date
 
 /** When a schedule is due, as it is stored. */

@@ -8,26 +8,26 @@
  * is wrong once in ten times, and 8 once in a hundred million.
  */
 
-/** Options of a {@link PhiAccrualDetector}. All times are in milliseconds. */
+/** Options for {@link PhiAccrualDetector}. All durations are in milliseconds. */
 export interface PhiAccrualOptions {
-  /** Assumed interval until there are samples. Default 1,000. */
+  /** The heartbeat interval to assume until samples are available, in milliseconds. Default: 1,000. */
   readonly firstIntervalMs?: number | undefined
   /**
-   * Lower bound for the standard deviation, so that small delays of regular heartbeats raise no alarm. Default a
-   * quarter of `firstIntervalMs`.
+   * The minimum standard deviation, in milliseconds. It prevents small delays from causing false positives when
+   * heartbeats are very regular. Default: a quarter of `firstIntervalMs`.
    */
   readonly minDeviationMs?: number | undefined
   /**
-   * Silence beyond the usual interval that raises no suspicion, for example because of a lost heartbeat or garbage
-   * collection. Default 0.
+   * How late a heartbeat can be without raising suspicion, in milliseconds. Use it to allow for lost heartbeats or
+   * garbage collection pauses. Default: 0.
    */
   readonly acceptablePauseMs?: number | undefined
   /**
-   * Longer intervals count as this, so that one long outage does not hide the next. Default twice `firstIntervalMs`,
-   * plus `acceptablePauseMs`.
+   * The cap on recorded intervals, in milliseconds, so that one long outage doesn't mask the next. Default: twice
+   * `firstIntervalMs`, plus `acceptablePauseMs`.
    */
   readonly maxIntervalMs?: number | undefined
-  /** Number of intervals in the sliding window. Default 100. */
+  /** The number of intervals in the sliding window. Default: 100. */
   readonly windowSize?: number | undefined
 }
 
@@ -63,12 +63,12 @@ export class PhiAccrualDetector {
     this.#windowSize = options.windowSize ?? 100
   }
 
-  /** Time of the latest heartbeat; undefined before the first. */
+  /** The time of the latest heartbeat, or `undefined` if there hasn't been one. */
   get lastHeartbeat(): number | undefined {
     return Number.isNaN(this.#last) ? undefined : this.#last
   }
 
-  /** Starts to wait for a heartbeat, as if one had arrived at `now`. Counts no interval. */
+  /** Starts waiting for a heartbeat as if one had arrived at `now`, without recording an interval. */
   expect(now: number): void {
     this.#last = now
     this.#began = now
@@ -78,9 +78,9 @@ export class PhiAccrualDetector {
   /**
    * Records a heartbeat.
    *
-   * @param count number of heartbeats since the last call, if this observer does not receive all
-   * @param countMin number of heartbeats that are measured together. If only every second one is sent to this observer,
-   * it learns some of the others from other messages, at irregular times.
+   * @param count The number of heartbeats since the last call, for observers that don't receive all of them.
+   * @param countMin The minimum number of heartbeats to average into one sample. This helps if the observer is sent
+   *   only every other heartbeat, and learns about some of the rest from other messages at irregular times.
    */
   heartbeat(now: number, count = 1, countMin = 1): void {
     this.#last = now
@@ -94,20 +94,26 @@ export class PhiAccrualDetector {
     this.#count = 0
   }
 
-  /** Shortens the current silence by `ms`, because the observer itself was stalled and could not receive anything. */
+  /**
+   * Subtracts `ms` milliseconds from the time since the last heartbeat. Call this if the observer itself was stalled
+   * and couldn't receive anything.
+   */
   forgive(ms: number, now: number): void {
     this.#last = Math.min(now, this.#last + ms)
     this.#began = Math.min(now, this.#began + ms)
   }
 
-  /** Suspicion level at `now`. It is 0 before the first heartbeat, and grows without bound during a silence. */
+  /**
+   * Returns the suspicion level at `now`. It is 0 before the first heartbeat, and grows without bound if heartbeats
+   * stop.
+   */
   phi(now: number): number {
     if (Number.isNaN(this.#last)) return 0
     const { mean, deviation } = this.#distribution()
     return phiOfNormal((now - this.#last - mean - this.#acceptablePauseMs) / deviation)
   }
 
-  /** When phi will reach `threshold` without a further heartbeat. */
+  /** Returns the time at which phi will reach `threshold` if no more heartbeats arrive. */
   deadline(threshold: number): number {
     if (Number.isNaN(this.#last)) return Infinity
     const { mean, deviation } = this.#distribution()

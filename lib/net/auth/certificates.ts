@@ -5,17 +5,17 @@ import { certificateBytesMax } from '../../gossip/signing/signature-provider.js'
 import { familyOf } from '../address/address.js'
 import { defectOf } from './chain.js'
 
-/** A peer's certificate and key, and the authority that it trusts, in PEM. */
+/** A peer's certificate, private key and trusted certificate authority (CA), in PEM format. */
 export interface CertificateOptions {
-  /** The peer's certificate, valid for its address. Intermediate certificates may follow. */
+  /** The peer's certificate in PEM format, followed by any intermediates. It must be valid for the peer's address. */
   readonly cert: string | Uint8Array
-  /** The private key of `cert`. */
+  /** The private key for `cert`, in PEM format. */
   readonly key: string | Uint8Array
-  /** The certificate of the cluster's authority. May hold several while one replaces another. */
+  /** The cluster's CA certificate in PEM format. It can contain several certificates during a CA rotation. */
   readonly ca: string | Uint8Array
 }
 
-/** The certificates of one peer. Printing it reveals no private key. */
+/** A peer's certificates. Logging this object doesn't reveal the private key. */
 export class Certificates {
   /** The peer's address; undefined until a peer with `address: 'auto'` has found it. */
   #address: string | undefined
@@ -33,8 +33,9 @@ export class Certificates {
   }
 
   /**
-   * Sets the address that the peer has found.
-   * @throws TelepathineError `ERR_OPTION` if the certificate is not valid for it
+   * Sets the address that the peer detected for itself.
+   *
+   * @throws A `TelepathineError` with code `ERR_OPTION` if the certificate isn't valid for that address.
    */
   assign(address: string): void {
     if (!covers(this.#own, address)) {
@@ -43,7 +44,7 @@ export class Certificates {
     this.#address = address
   }
 
-  /** Replaces all certificates. Throws as the constructor does, and changes nothing then. */
+  /** Replaces all certificates. If the new ones are invalid, throws like the constructor and keeps the old ones. */
   replace(options: CertificateOptions): void {
     const [cert, key, ca] = [options.cert, options.key, options.ca].map((pem) => Buffer.from(pem))
     const own = new X509Certificate(cert!)
@@ -76,27 +77,27 @@ export class Certificates {
     return defectOf(split(this.#context.cert as Buffer), this.#authorities, atMs)
   }
 
-  /** Options for `node:tls`. */
+  /** The secure context options to pass to `node:tls`. */
   get context(): SecureContextOptions {
     return this.#context
   }
 
-  /** Identifies the trusted authorities: changes when they do. */
+  /** An identifier for the trusted CAs, which changes whenever they do. */
   get authority(): string {
     return this.#authority
   }
 
-  /** The trusted authorities. */
+  /** The trusted CA certificates. */
   get authorities(): readonly X509Certificate[] {
     return this.#authorities
   }
 
-  /** The peer's certificate and its intermediates in DER, each after its length, as other peers receive them. */
+  /** The peer's certificate and its intermediates as sent to other peers: each DER-encoded and length-prefixed. */
   get chain(): Uint8Array {
     return this.#chain
   }
 
-  /** The private key of the certificate. */
+  /** The certificate's private key. */
   get key(): KeyObject {
     return this.#key
   }

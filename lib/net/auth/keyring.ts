@@ -1,15 +1,15 @@
 import { createSecretKey, hkdfSync, type KeyObject } from 'node:crypto'
 import { bareSecret } from '../../common/disk/text-files.js'
 
-/** The keys derived from one pre-shared key. Printing it reveals no key. */
+/** The keys derived from one pre-shared network key. Logging this object doesn't reveal them. */
 export interface NetworkKey {
-  /** Identifies the key in datagrams, without revealing it: 32 bits. */
+  /** A 32-bit ID that identifies the key in datagrams without revealing it. */
   readonly id: number
-  /** The same id in hexadecimal, for TLS. */
+  /** The key's ID in hexadecimal, used as its TLS identity. */
   readonly identity: string
-  /** For AES-256-GCM. */
+  /** The AES-256-GCM key for datagrams. */
   readonly datagrams: KeyObject
-  /** External pre-shared key for TLS 1.3. */
+  /** The external pre-shared key for TLS 1.3 connections. */
   readonly connections: KeyObject
 }
 
@@ -23,13 +23,13 @@ const quotes = [
 const endings = ['', '\n', '\r\n', '\r', ' ']
 
 /**
- * The pre-shared keys of a cluster. The first key encrypts; all of them decrypt.
+ * A cluster's pre-shared network keys. The first key is used to encrypt, and any of them can decrypt.
  *
- * The keys on the wire are derived by HKDF from the purpose and the cluster name. So two clusters that share a key by
- * mistake still cannot communicate.
+ * The keys used on the wire are derived with HKDF, using their purpose and the cluster name, so two clusters that
+ * accidentally share a key still can't communicate.
  *
- * Each key encrypts exactly as given, line break included, for compatibility with the first releases. Decryption also
- * accepts keys that differ only in surrounding quotes or whitespace.
+ * For backward compatibility, encryption uses a key exactly as given, including any line break. Decryption also accepts
+ * keys that differ only in surrounding quotes or whitespace.
  */
 export class Keyring {
   readonly #cluster: string
@@ -44,25 +44,25 @@ export class Keyring {
     this.replace(keys)
   }
 
-  /** Replaces all keys. The first one seals, all of them open. */
+  /** Replaces all keys. The first key is used to encrypt, and any of them can decrypt. */
   replace(keys: readonly string[]): void {
     this.#given = keys
     this.#keys = keys.map((key) => derive(key, this.#cluster))
     this.#variants = undefined
   }
 
-  /** The key that encrypts. */
+  /** The key used for encryption. */
   get first(): NetworkKey {
     return this.#keys[0] as NetworkKey
   }
 
-  /** Finds a key by its id. */
+  /** Looks up a key by its ID. */
   find(id: number): NetworkKey | undefined {
     const hasId = (key: NetworkKey): boolean => key.id === id
     return this.#keys.find(hasId) ?? this.#otherKeys().find(hasId)
   }
 
-  /** Finds a key by its TLS identity. */
+  /** Looks up a key by its TLS identity. */
   identified(identity: string): NetworkKey | undefined {
     const hasIdentity = (key: NetworkKey): boolean => key.identity === identity
     return this.#keys.find(hasIdentity) ?? this.#otherKeys().find(hasIdentity)

@@ -46,7 +46,7 @@ export interface Announcer {
  * `onAny`, and throws its usual errors for invalid arguments.
  */
 export class Emitter extends Base {
-  /** Inside a handler: the name of the event. */
+  /** The name of the current event. Available as `this.event` inside a handler. */
   declare event: string
   readonly #tree = new ListenerBranch()
   /** Cache of the listeners of one-segment names. Bounded: only this library's own names are looked up. */
@@ -67,28 +67,28 @@ export class Emitter extends Base {
     this.#reporter = reporter
   }
 
-  /** Whether `family:name`, or any name in the family, may have a listener. May be true without one. */
+  /** Checks whether `family:name`, or any name in the family, might have a listener. False positives can occur. */
   protected isWanted(family: string, name?: string): boolean {
     return this.listenersAny().length > 0 || this.#tree.mayMatch(family, name)
   }
 
-  /** Whether a name of one segment has a listener. */
+  /** Returns `true` if a single-segment event name has a listener. */
   protected isHeard(name: string): boolean {
     return this.#listening(name).length > 0 || this.listenersAny().length > 0
   }
 
-  /** Calls the listeners of a name of one segment. Returns whether there were any. */
+  /** Calls the listeners for a single-segment event name. Returns `true` if there were any. */
   protected announce(name: string, ...values: readonly unknown[]): boolean {
     return this.#callAll(this.#listening(name), name, values)
   }
 
-  /** Calls the listeners of `family:name`, with any characters in the name. */
+  /** Calls the listeners for `family:name`. The name can contain any characters. */
   protected announceIn(family: string, name: string, ...values: readonly unknown[]): boolean {
     if (!this.isWanted(family, name)) return false
     return this.#callAll(this.#tree.find([family, ...name.split(':')], 'stored'), `${family}:${name}`, values)
   }
 
-  /** Calls a handler, and reports its error. */
+  /** Calls a handler and reports any error from it. */
   protected call(handler: (...values: never[]) => unknown, name: string, values: readonly unknown[]): void {
     this.event = name
     try {
@@ -99,7 +99,7 @@ export class Emitter extends Base {
     }
   }
 
-  /** Passes an error to the listeners of `error`. Without any it becomes a process warning. */
+  /** Passes an error to the `error` listeners, or emits a process warning if there are none. */
   protected report(cause: unknown): void {
     const error = toError(cause)
     log('error: %O', error)
@@ -206,12 +206,12 @@ export class Emitter extends Base {
     return this.#add('push', name, Infinity, listener, options)
   }
 
-  /** The same as `on`. */
+  /** Alias for `on`. */
   override addListener(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this | Listener {
     return this.#add('push', name, Infinity, listener, options)
   }
 
-  /** Adds a listener before the others. */
+  /** Adds a listener that runs before the existing ones. */
   override prependListener(
     name: event | eventNS,
     listener: ListenerFn,
@@ -225,7 +225,7 @@ export class Emitter extends Base {
     return this.#add('push', name, 1, listener, options)
   }
 
-  /** As `once`, before the other listeners. */
+  /** Adds a one-time listener that runs before the existing ones. */
   override prependOnceListener(
     name: event | eventNS,
     listener: ListenerFn,
@@ -234,7 +234,7 @@ export class Emitter extends Base {
     return this.#add('unshift', name, 1, listener, options)
   }
 
-  /** Adds a listener for a number of times. */
+  /** Adds a listener that is removed after the given number of calls. */
   override many(
     name: event | eventNS,
     times: number,
@@ -244,7 +244,7 @@ export class Emitter extends Base {
     return this.#add('push', name, times, listener, options)
   }
 
-  /** As `many`, before the other listeners. */
+  /** Adds a listener that runs before the existing ones, and is removed after the given number of calls. */
   override prependMany(
     name: event | eventNS,
     times: number,
@@ -254,7 +254,7 @@ export class Emitter extends Base {
     return this.#add('unshift', name, times, listener, options)
   }
 
-  /** Resolves with the arguments of the next event of that name. */
+  /** Waits for the next event with the given name, and resolves to its arguments. */
   override waitFor(
     name: event | eventNS,
     options?: number | WaitForFilter | WaitForOptions,
@@ -270,33 +270,39 @@ export class Emitter extends Base {
     return waiting
   }
 
-  /** Adds a listener for all events. It receives the name first. */
+  /** Adds a listener for all events. It receives the event name as its first argument. */
   override onAny(listener: EventAndListener): this {
     return super.onAny(listener)
   }
 
-  /** As `onAny`, before the other listeners. */
+  /** Adds a listener for all events, like `onAny`, but runs it before the existing ones. */
   override prependAny(listener: EventAndListener): this {
     return super.prependAny(listener)
   }
 
-  /** Removes a listener of `onAny`. */
+  /** Removes a listener that was added with `onAny`. */
   override offAny(listener: ListenerFn): this {
     return super.offAny(listener)
   }
 
-  /** Emits an event as EventEmitter2 does: a `*` in the name matches any segment. An unheard `error` throws. */
+  /**
+   * Emits an event locally. As in EventEmitter2, `*` in the name matches any segment. Emitting `error` throws if it has
+   * no listeners.
+   */
   override emit(name: event | eventNS, ...values: unknown[]): boolean {
     return this.#emit(name, values).length > 0 || (joined(name) === 'error' && super.emit(name, ...values))
   }
 
-  /** As `emit`; resolves with the results of the listeners. */
+  /** Emits an event like `emit`, and resolves to the listeners' results. */
   override emitAsync(name: event | eventNS, ...values: Parameters<ListenerFn>): ReturnType<EventEmitter2['emitAsync']> {
     const results = this.#emit(name, values)
     return results.length === 0 && joined(name) === 'error' ? super.emitAsync(name, ...values) : Promise.all(results)
   }
 
-  /** Removes a listener from a name or pattern. If a pattern does not have it, the names that match lose it. */
+  /**
+   * Removes a listener from an event name or pattern. If the listener wasn't added under that pattern, it is removed
+   * from all matching names instead.
+   */
   override off(name: event | eventNS, listener: ListenerFn): this {
     if (typeof listener !== 'function') return super.off(name, listener)
     if (this.#remove(name, listener)) return this
@@ -304,34 +310,40 @@ export class Emitter extends Base {
     return this
   }
 
-  /** The same as `off`. */
+  /** Alias for `off`. */
   override removeListener(name: event | eventNS, listener: ListenerFn): this {
     return this.off(name, listener)
   }
 
-  /** Removes all listeners, or those of the names that match. Handlers of `hear`, `know` and `believe` stay. */
+  /**
+   * Removes all listeners, or only those for events that match `name`. Handlers added with `hear`, `know` or `believe`
+   * aren't removed.
+   */
   override removeAllListeners(name?: event | eventNS): this {
     this.#cached.clear()
     for (const branch of this.#tree.matching(pathOf(name === undefined ? '**' : name), 'given')) branch.clear()
     return this
   }
 
-  /** The names and patterns with listeners. Each is a list of segments with `nsAsArray`, or if it has a symbol. */
+  /**
+   * Returns the event names and patterns that have listeners. Each is returned as an array of segments if `nsAsArray`
+   * is set or if it contains a symbol.
+   */
   override eventNames(nsAsArray?: boolean): (event | eventNS)[] {
     return this.#tree.paths().map((path) => (nsAsArray ? path : joined(path)))
   }
 
-  /** The listeners of an event, including those with wildcards. */
+  /** Returns the listeners for an event, including wildcard listeners. */
   override listeners(name?: event | eventNS): ListenerFn[] {
     return name === undefined ? super.listeners() : this.#tree.find(pathOf(name), 'both')
   }
 
-  /** The number of listeners of an event, including those with wildcards. */
+  /** Returns the number of listeners for an event, including wildcard listeners. */
   override listenerCount(name?: event | eventNS): number {
     return this.listeners(name).length
   }
 
-  /** Whether an event, or any event, has a listener. Those of `onAny` do not count. */
+  /** Returns `true` if the event has a listener, or without `name`, if any event does. Ignores `onAny` listeners. */
   override hasListeners(
     name?: Parameters<EventEmitter2['hasListeners']>[0],
   ): ReturnType<EventEmitter2['hasListeners']> {

@@ -2,11 +2,14 @@ import { offAbort, onAbort } from '../../common/async/abort.js'
 import { checkInteger, checkSignal, OptionReader } from '../../common/options.js'
 import { iteratorEnd, IteratorQueue } from '../../common/async/iterator-queue.js'
 
-/** Options of a {@link Stream}. */
+/** Options for a {@link Stream}. */
 export interface StreamOptions {
-  /** Ends the stream, without an error, when it aborts. */
+  /** Aborting this signal ends the stream without an error. */
   signal?: AbortSignal | undefined
-  /** How many items may wait for a slow reader; beyond that the oldest are dropped. 1 to 1,000,000, default 1,024. */
+  /**
+   * The maximum number of items to buffer for a slow reader, from 1 to 1,000,000. When the buffer is full, the oldest
+   * items are dropped. Default: 1,024.
+   */
   buffer?: number | undefined
 }
 
@@ -24,11 +27,11 @@ function readerFor(call: string): OptionReader<StreamOptions> {
 }
 
 /**
- * Incoming items as an async iterator. It collects from its creation on. It ends when its signal aborts, when the loop
- * ends, or when the peer stops; items that wait are still delivered then.
+ * An async iterator over incoming items, which starts buffering as soon as it is created. It ends when its signal is
+ * aborted, when you exit the loop or when the peer stops. If the peer stops, buffered items are still delivered.
  */
 export class Stream<T> implements AsyncIterableIterator<T> {
-  /** How many items were dropped because the reader was too slow. */
+  /** The number of items dropped because the reader was too slow. */
   missed = 0
   readonly #bufferMax: number
   readonly #queue = new IteratorQueue<T>()
@@ -58,7 +61,7 @@ export class Stream<T> implements AsyncIterableIterator<T> {
     else onAbort(signal, abort)
   }
 
-  /** Whether the stream has ended; waiting items can still be read. */
+  /** Whether the stream has ended. Any items left in the buffer can still be read. */
   get hasEnded(): boolean {
     return this.#queue.isEnded
   }
@@ -68,19 +71,19 @@ export class Stream<T> implements AsyncIterableIterator<T> {
     return this.#queue.hasReaders
   }
 
-  /** The next item; waits for one if necessary. */
+  /** Resolves to the next item, waiting for one if necessary. */
   next(): Promise<IteratorResult<T>> {
     return this.#queue.next()
   }
 
-  /** Ends the stream and drops all waiting items. */
+  /** Ends the stream and discards any buffered items. */
   return(): Promise<IteratorResult<T>> {
     this.#queue.clear()
     this.end()
     return Promise.resolve(iteratorEnd)
   }
 
-  /** Ends the stream after the waiting items. */
+  /** Ends the stream. Buffered items are still delivered. */
   end(): void {
     if (this.#queue.isEnded) return
     this.#queue.end()
@@ -92,7 +95,7 @@ export class Stream<T> implements AsyncIterableIterator<T> {
     return this
   }
 
-  /** The same as {@link Stream.return}, for `await using`. */
+  /** Calls {@link Stream.return}, to support `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.return()
   }

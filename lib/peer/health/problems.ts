@@ -3,11 +3,11 @@ import type { Clock } from '../../common/time/clock.js'
 import { escaped } from '../../common/escapes.js'
 import { countOf, type Report, type ReportSink, textOf, warnOnce } from '../../common/warnings.js'
 
-/** Receives a line when a problem begins, and one when it is over. `console`, pino and winston fit. */
+/** Receives one message when a problem starts and another when it clears. `console`, pino and winston all work. */
 export interface Logger {
-  /** A problem has begun, or something was lost. The line names cause and remedy. */
+  /** Called when a problem starts or something is lost. The message explains the cause and how to fix it. */
   warn(line: string): unknown
-  /** A problem is over, or the peer has founded a cluster. */
+  /** Called when a problem clears or the peer starts a new cluster. */
   info(line: string): unknown
 }
 

@@ -15,7 +15,7 @@ import { ServerRequests } from './server-requests.js'
 import type { PeerPort } from '../port.js'
 import type { StopSteps } from '../stop-registry.js'
 
-/** A server that can share the port of a peer; see `TelepathineOptions.server`. */
+/** A server that can share a peer's port. See `TelepathineOptions.server`. */
 export type SharedServer = HTTPServer | HTTPSServer | Http2SecureServer
 
 /** The methods of a server that would report or close a port of its own. */

@@ -1,13 +1,16 @@
 import { refuse } from '../../common/arguments.js'
 import { checkFlag, checkNumber, OptionReader, type Filled } from '../../common/options.js'
 
-/** Faults of a queue in memory; see {@link MemoryQueue.setFaults}. */
+/** The faults to inject into an in-memory queue. See {@link MemoryQueue.setFaults}. */
 export interface QueueFaults {
-  /** Share of calls that fail with `ERR_QUEUE`, from 0 to 1; default 0. Half of them have had their effect. */
+  /**
+   * The fraction of operations that fail with `ERR_QUEUE`, from 0 to 1. Half of the failed operations still take
+   * effect. Default: 0.
+   */
   failures?: number | undefined
-  /** Shortest and longest time of each way to the queue and back, milliseconds; default `[0, 0]`. */
+  /** The minimum and maximum one-way latency to and from the queue, in milliseconds. Default: `[0, 0]`. */
   latencyMs?: readonly [number, number] | undefined
-  /** Whether the queue is out of reach, so that all calls fail without effect; default false. */
+  /** Whether the queue is unreachable, so that all operations fail without taking effect. Default: `false`. */
   isAway?: boolean | undefined
 }
 

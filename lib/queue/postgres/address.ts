@@ -3,13 +3,13 @@ import { createRequire } from 'node:module'
 import type { ConnectionOptions } from 'node:tls'
 import { TelepathineError } from '../../common/errors.js'
 
-/** A `Pool` of `pg`. */
+/** A `Pool` from the `pg` package. */
 export interface DatabasePool {
-  /** How it connects. */
+  /** The pool's connection options. */
   readonly options: object
-  /** The number of its connections. */
+  /** The number of connections in the pool. */
   readonly totalCount: number
-  /** Lends a connection. */
+  /** Checks out a connection from the pool. */
   connect(): Promise<unknown>
 }
 

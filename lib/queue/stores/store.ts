@@ -18,13 +18,14 @@ import { checkText, keyBytesMax, nameBytesMax, valueBytesMax } from './limits.js
 export const seenItem = Symbol('seen item')
 
 /**
- * Values by key that all processes of a queue share; see {@link Queue.store}. Each key is linearizable: an operation
- * takes effect at one moment before it resolves. The operations of one key in one process keep their order.
+ * A key-value store shared by all processes that use a queue. Open one with {@link Queue.store}. Each key is
+ * linearizable: an operation takes effect at a single instant before it resolves. Within a process, operations on the
+ * same key run in order.
  *
- * A key is a text of 1 to 512 bytes. A value has up to 1 MiB, and can be anything that a shared map accepts.
+ * Keys are strings of 1 to 512 bytes. Values can be anything that a shared map accepts, up to 1 MiB.
  *
- * All methods reject with a TelepathineError: `ERR_KEY` for an invalid key or prefix, and `ERR_QUEUE` if the queue
- * fails or is closed. After `ERR_QUEUE` a write may have had its effect.
+ * Every method can reject with a `TelepathineError`: `ERR_KEY` if the key or prefix is invalid, or `ERR_QUEUE` if the
+ * queue fails or is closed. A write that rejects with `ERR_QUEUE` may still have taken effect.
  */
 export class Store<V = unknown> {
   /** The name that the store was opened with. */
@@ -40,7 +41,7 @@ export class Store<V = unknown> {
     this.#engine = need(lines.engine, 'stores', 'queue.store()')
   }
 
-  /** A copy of the key's value; undefined if the value is missing or has expired. */
+  /** Resolves to a copy of the key's value, or `undefined` if the key is missing or has expired. */
   async get(key: string): Promise<V | undefined> {
     return this.#decode(await this.#read(key))
   }
@@ -52,10 +53,11 @@ export class Store<V = unknown> {
   }
 
   /**
-   * Replaces the value and the lifetime of a key. Resolves when the value is stored. `undefined` deletes the key.
+   * Replaces a key's value and expiration time, and resolves once the value is stored. Passing `undefined` as the value
+   * deletes the key.
    *
-   * @param expiresAt unix time in milliseconds; default never
-   * @throws TelepathineError by rejection: `ERR_VALUE`, also for `expiresAt`; `ERR_TOO_LARGE`
+   * @param expiresAt When the key expires, as Unix time in milliseconds. Default: never.
+   * @throws Rejects with a `TelepathineError`: `ERR_VALUE` if `value` or `expiresAt` is invalid, or `ERR_TOO_LARGE`.
    */
   async set(key: string, value: V, expiresAt?: number): Promise<void> {
     checkText('key', key, 1, keyBytesMax)
@@ -63,29 +65,35 @@ export class Store<V = unknown> {
     await this.#lines.add(this.name, key, { kind: 'set', value: stored })
   }
 
-  /** Deletes a key. Resolves to whether it had a value: of several callers, only one gets true. */
+  /** Deletes a key, and resolves to `true` if it had a value. If several callers race, only one receives `true`. */
   async delete(key: string): Promise<boolean> {
     checkText('key', key, 1, keyBytesMax)
     return (await this.#lines.add(this.name, key, { kind: 'delete' })) as boolean
   }
 
   /**
-   * Replaces a value by the result of a function, atomically. Resolves to that result. `undefined` deletes the key.
+   * Atomically replaces a key's value with the result of `change`, and resolves to that result. Returning `undefined`
+   * deletes the key.
    *
-   * @param change gets a copy of the value. It runs again if another process was faster, and only its last run counts.
-   * It must not be `async`. If it throws, the value stays and the call rejects with that error.
-   * @param expiresAt unix time in milliseconds, or Infinity for never. By default the key keeps its lifetime. A
-   * function computes that time from the present one, which is undefined for a missing key. It runs after each run of
-   * `change` that returns a value, under the same rules.
-   * @throws TelepathineError by rejection: `ERR_VALUE`, also for `expiresAt`; `ERR_TOO_LARGE`; `ERR_OPTION` without a
-   * function; `ERR_BUSY` if other processes were faster 1,000 times in a row. The value is unchanged then.
+   * @param change Receives a copy of the current value, and must not be `async`. If another process writes first, it is
+   *   called again, and only its last result is used. If it throws, the value is left unchanged and `update` rejects
+   *   with that error.
+   * @param expiresAt When the key expires, as Unix time in milliseconds, or `Infinity` for never. By default, the
+   *   expiration time is unchanged. You can also pass a function that computes the new time from the current one
+   *   (`undefined` if the key is missing). It runs each time `change` returns a value, and follows the same rules.
+   * @throws Rejects with a `TelepathineError`: `ERR_VALUE` if the value or `expiresAt` is invalid; `ERR_OPTION` if
+   *   `change` isn't a function; `ERR_BUSY` after 1,000 consecutive conflicts with other processes; or `ERR_TOO_LARGE`.
+   *   The value is left unchanged.
    */
   update<Next extends V | undefined>(
     key: string,
     change: (old: V | undefined) => Next,
     expiresAt: number | ((present: number | undefined) => number | undefined) | undefined,
   ): Promise<Next>
-  /** Replaces a value atomically, and keeps its lifetime unless `expiresAt` is given. */
+  /**
+   * Atomically replaces a key's value with the result of `change`. The expiration time is unchanged unless you pass
+   * `expiresAt`, as Unix time in milliseconds.
+   */
   update<Next extends V | undefined>(
     key: string,
     change: (old: V | undefined) => Next,
@@ -119,8 +127,8 @@ export class Store<V = unknown> {
   }
 
   /**
-   * The keys that begin with a prefix, in the order of their code points. They are read in pages. A key that is added
-   * or deleted meanwhile may be listed or not; every other key is listed once.
+   * Iterates over the keys that start with `prefix`, in code point order. Keys are fetched in pages, so one that is
+   * added or deleted during iteration may or may not appear. All other keys appear exactly once.
    */
   async *keys(prefix = ''): AsyncGenerator<string, void, undefined> {
     checkText('prefix', prefix, 0, keyBytesMax)
@@ -136,7 +144,10 @@ export class Store<V = unknown> {
     }
   }
 
-  /** Deletes all keys, or those that begin with a prefix. It goes in pages, so await it before you use those keys. */
+  /**
+   * Deletes all keys, or only those that start with `prefix`. They are deleted in batches, so await the result before
+   * you use those keys again.
+   */
   async clear(prefix = ''): Promise<void> {
     checkText('prefix', prefix, 0, keyBytesMax)
     await this.#lines.track(async () => {

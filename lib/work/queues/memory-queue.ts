@@ -21,11 +21,11 @@ interface MemoryParts {
 }
 
 /**
- * A queue for tests, which `openQueue('memory:')` returns. It has the features of a folder, except for backups, and
- * stores nothing beyond this process.
+ * An in-memory queue for tests, returned by `openQueue('memory:')`. It supports the same features as a directory queue
+ * except backups, and its data is lost when the process exits.
  *
- * Pass it to the dispatchers of several peers: each peer then counts as a process of its own, and uses its own clock.
- * In a simulation that is virtual time, and a crash of the peer returns its jobs and locks.
+ * If you pass it to dispatchers on several peers, each peer is treated as a separate process and uses its own clock. In
+ * a simulation, that means virtual time, and crashing a peer releases its jobs and locks.
  */
 export class MemoryQueue extends Queue {
   readonly #parts: MemoryParts
@@ -49,24 +49,26 @@ export class MemoryQueue extends Queue {
   }
 
   /**
-   * The queue as one peer has it open. Its locks belong to that peer, and its faults hit that peer alone.
+   * Returns one peer's view of the queue. Locks acquired through the view belong to that peer, and faults set on it
+   * affect only that peer.
    *
-   * @throws TelepathineError `ERR_OPTION` if `peer` is not a Telepathine
+   * @throws A `TelepathineError` with code `ERR_OPTION` if `peer` isn't a `Telepathine`.
    */
   of(peer: Telepathine): MemoryQueue {
     return this.forPeer(portOf(peer))
   }
 
   /**
-   * Replaces the faults of this queue; `{}` ends them. They apply to all peers that have none of their own.
+   * Sets the faults to inject, replacing any previous ones. They apply to all peers that don't have their own faults
+   * set. Pass `{}` to clear them.
    *
-   * @throws TelepathineError `ERR_OPTION`
+   * @throws A `TelepathineError` with code `ERR_OPTION`.
    */
   setFaults(faults: QueueFaults): void {
     this.#faults = checkFaults(faults)
   }
 
-  /** Closes the queue for all peers that use it; the result of {@link MemoryQueue.of} for its own peer. */
+  /** Closes the queue for all peers. On a view from {@link MemoryQueue.of}, closes it only for that peer. */
   override async close(): Promise<void> {
     // functions that held its locks will never end
     if (this.#isCrashed) return

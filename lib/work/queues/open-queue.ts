@@ -3,22 +3,22 @@ import { openStored, type Queue, type QueueOptions, settingsOf } from '../../que
 import type { MemoryQueue } from './memory-queue.js'
 
 /**
- * Opens a new, empty queue in memory, for tests.
+ * Opens a new, empty in-memory queue for tests.
  *
- * @throws TelepathineError `ERR_OPTION` by rejection
+ * @throws Rejects with a `TelepathineError`: `ERR_OPTION`.
  */
 export function openQueue(url: 'memory:', options?: QueueOptions): Promise<MemoryQueue>
 /**
- * Opens a queue for durable work. The URL selects its engine:
+ * Opens a durable queue. The URL selects the queue engine:
  *
- * - `file:./queue` is a folder, for any number of processes on this machine. Requires the package `lmdb`.
- * - `postgres://user:password@host/database` is PostgreSQL. Requires `pg`, whose `Pool` may stand for the URL.
- * - `nats://host:4222` is NATS JetStream. Requires `@nats-io/jetstream` and `@nats-io/transport-node`.
- * - `amqp://user:password@host` is RabbitMQ. Requires `amqplib`.
- * - `memory:` is a {@link MemoryQueue}, for tests.
+ * - `file:./queue`: A directory, shared by any number of processes on this machine. Requires the `lmdb` package.
+ * - `postgres://user:password@host/database`: PostgreSQL. Requires `pg`. You can pass a `Pool` instead of the URL.
+ * - `nats://host:4222`: NATS JetStream. Requires `@nats-io/jetstream` and `@nats-io/transport-node`.
+ * - `amqp://user:password@host`: RabbitMQ. Requires `amqplib`.
+ * - `memory:`: A {@link MemoryQueue}, for tests.
  *
- * @throws TelepathineError by rejection: `ERR_OPTION` for another URL, or if a package is missing, which the message
- * names; `ERR_QUEUE` if the queue cannot be opened
+ * @throws Rejects with a `TelepathineError`: `ERR_OPTION` if the URL is unsupported or a required package is missing
+ *   (the message says which), or `ERR_QUEUE` if the queue can't be opened.
  */
 export function openQueue(url: string | DatabasePool, options?: QueueOptions): Promise<Queue>
 export async function openQueue(url: string | DatabasePool, options: QueueOptions = {}): Promise<Queue> {

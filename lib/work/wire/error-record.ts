@@ -1,20 +1,20 @@
 import { inspected, withoutStacks } from './without-stacks.js'
 
-/** An error as it is sent and stored. */
+/** The serialized form of an error, as it is sent to peers and stored. */
 export interface ErrorRecord {
-  /** Name of the error, usually its class. */
+  /** The error's name, which is usually its class name. */
   readonly name: string
-  /** Message of the error. */
+  /** The error message. */
   readonly message: string
-  /** The error's own code. */
+  /** The original error's `code`. */
   readonly code: string | number | undefined
-  /** The error's own data. */
+  /** The original error's `data`. */
   readonly data: unknown
-  /** The stack, if the worker sends stacks; see {@link DispatcherOptions}. */
+  /** The stack trace, if the worker has enabled {@link DispatcherOptions.stacks}. */
   readonly stack: string | undefined
-  /** The cause of the error. */
+  /** The underlying error. */
   readonly cause?: ErrorRecord
-  /** The errors of an `AggregateError`. */
+  /** The individual errors, if the original was an `AggregateError`. */
   readonly errors?: readonly ErrorRecord[]
 }
 
