@@ -63,7 +63,7 @@ class Load {
     if (!orders) return
     const { text: token } = await this.#ask('POST', '/reports', cookie)
     const { text } = await this.#ask('GET', `/reports/${token}`, cookie)
-    if (text !== `the report for ${user}\n`) throw new Error(`${user} got ${text}`)
+    if (text !== `Report for ${user}\n`) throw new Error(`${user} got ${text}`)
     this.reports++
   }
 
