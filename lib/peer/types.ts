@@ -66,9 +66,9 @@ export interface StopOptions {
   /**
    * The time allowed for handoff, flushing writes and leaving the cluster after the grace period, in milliseconds. It
    * can't be `Infinity`. If any peer hasn't acknowledged the final writes in time, `stop()` rejects with `ERR_TIMEOUT`.
-   * If you omit this option, `stop()` waits up to 10 seconds and reports the loss instead.
+   * If you omit this option, `stop()` waits up to 10 seconds and reports lost writes without rejecting.
    *
-   * Without `grace`, it also limits the wait for any component, such as a dispatcher, that is already stopping.
+   * Without `grace`, this option also limits the wait for a component, such as a dispatcher, that is already stopping.
    */
   readonly timeoutMS?: number | undefined
 }

@@ -41,7 +41,7 @@ export interface Call<Chunk = unknown> {
  * unless it is `undefined`. Other callers receive only the last value.
  *
  * Throwing a `TelepathineError` with one of these codes has a special effect:
- * - `ERR_DENIED` rejects the caller.
+ * - `ERR_DENIED` denies the caller access.
  * - `ERR_DRAINING` indicates that the work hasn't started, so another worker is tried.
  * - `ERR_PEER_LOST` treats the call as if its worker had been lost.
  */
@@ -302,9 +302,9 @@ export interface EnqueueOptions {
   /** The maximum number of attempts before the job becomes a dead letter, from 1 to 1,000. Default: 5. */
   attempts?: number | undefined
   /**
-   * The delay before the first retry, in milliseconds. It doubles after each additional failure, up to five minutes,
-   * although a `backoff` longer than that isn't reduced. Jitter makes each actual delay 50% to 100% of this value.
-   * Default: 1,000.
+   * The maximum delay before the first retry, in milliseconds. It doubles after each additional failure, up to five
+   * minutes, although a `backoff` longer than that isn't reduced. Jitter makes each actual delay 50% to 100% of the
+   * current maximum. Default: 1,000.
    */
   backoff?: number | undefined
   /**
@@ -353,12 +353,12 @@ export interface ScheduleOptions {
   overlap?: 'allow' | 'skip' | undefined
   /**
    * How long after its scheduled time a job can still start, in milliseconds, from 1,000 ms to one year.
-   * Default: Infinity.
+   * Default: `Infinity`.
    */
   expiresAfter?: number | undefined
   /** The maximum number of attempts per job. See {@link EnqueueOptions.attempts}. */
   attempts?: number | undefined
-  /** The delay before the first retry, in milliseconds. See {@link EnqueueOptions.backoff}. */
+  /** The maximum delay before the first retry, in milliseconds. See {@link EnqueueOptions.backoff}. */
   backoff?: number | undefined
   /** The priority of each job. See {@link EnqueueOptions.priority}. */
   priority?: number | undefined

@@ -75,8 +75,8 @@ export class Store<V = unknown> {
    * Atomically replaces a key's value with the result of `change`, and resolves to that result. Returning `undefined`
    * deletes the key.
    *
-   * @param change Receives a copy of the current value, and must not be `async`. If another process writes first, it is
-   *   called again, and only its last result is used. If it throws, the value is left unchanged and `update` rejects
+   * @param change Receives a copy of the current value, and must not be `async`. It is called again if another process
+   *   writes first, and only its last result is used. If it throws, the value is left unchanged and `update` rejects
    *   with that error.
    * @param expiresAt When the key expires, as Unix time in milliseconds, or `Infinity` for never. By default, the
    *   expiration time is unchanged. You can also pass a function that computes the new time from the current one
