@@ -60,7 +60,7 @@ export function appRoutes(host: RoutedHost, survey: (folder: string) => Promise<
       method: 'PUT',
       path: '/apps/:dir/:worker',
       writes: true,
-      summary: 'Has the cluster run an app: { peers?, hash? }; answers with the order that peers will follow.',
+      summary: 'Starts an app in the cluster: { peers?, hash? }; answers with the order that peers will follow.',
       takes: { schema: { type: 'object', properties: { peers: { type: 'number' }, hash: { type: 'string' } } } },
       gives: { 202: {} },
       answer: async (exchange) => {
@@ -71,7 +71,7 @@ export function appRoutes(host: RoutedHost, survey: (folder: string) => Promise<
       method: 'DELETE',
       path: '/apps/:dir/:worker',
       writes: true,
-      summary: 'Has the cluster run an app no more.',
+      summary: 'Stops an app on all peers.',
       gives: { 202: {} },
       answer: (exchange) => exchange.json(202, { order: host.halt(nameOf(exchange)) }),
     },
@@ -93,7 +93,7 @@ export function legacyRoutes(host: RoutedHost): Route[] {
     method: 'POST',
     path,
     writes: true,
-    summary: `The original's order: { app }.`,
+    summary: `Legacy disruptor command: { app }.`,
     takes: { schema: { type: 'object', properties: { app: { type: 'string' } }, required: ['app'] } },
     answer: async (exchange) => {
       const { app } = ((await exchange.body()) ?? {}) as { app?: unknown }

@@ -68,7 +68,7 @@ export function keysSettings(given: EntityKeysOptions): { readonly after: string
   const after = typeof from === 'string' ? Buffer.from(from, 'base64url').toString() : ''
   const isPage =
     after !== '' && Buffer.byteLength(after) <= keyBytesMax && Buffer.from(after).toString('base64url') === from
-  if (from !== undefined && !isPage) throw refuse('from', from, 'the next of another page of keys')
+  if (from !== undefined && !isPage) throw refuse('from', from, 'the next cursor from a previous page of keys')
   return { after, limit: checkInteger('limit', limit, 1, pageKeysMax) }
 }
 

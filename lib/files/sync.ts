@@ -239,7 +239,7 @@ export class FileSync extends FileShare {
       if (isForeign(home, bases.get(name)?.home) && presence?.isDisplaced(name)) {
         // other peers then restore the file
         this.#forget(name)
-        this.report(notDeleted(name, 'another folder has taken the place of its own'))
+        this.report(notDeleted(name, 'its directory was replaced by another one'))
       } else if (seen.kind === 'unknown') {
         throw notDeleted(name, `${JSON.stringify(seen.at || this.#path)} ${seen.reason}`)
       }

@@ -89,7 +89,7 @@ export class Trash implements Keeper {
       const file = keepElsewhere && (await readWhole(path, name, Infinity))
       const keptAt = file && (await keepElsewhere(name, file.data).catch(ifFull))
       const effect = keptAt ? `are kept in ${dirname(keptAt)}, without a bound` : 'are not kept'
-      const risk = keptAt && isInside(keptAt, folder) ? `, so its copy lies ${exposedIn(folder)}` : ''
+      const risk = keptAt && isInside(keptAt, folder) ? `, so the copy is stored ${exposedIn(folder)}` : ''
       reporter.report({
         code: 'ERR_DENIED',
         subject: `trash ${(error as NodeJS.ErrnoException).code} ${folder}`,

@@ -64,7 +64,7 @@ export function rateLimitStore(store: Store): RateLimitStore {
         reportToAll({
           code: 'ERR_QUEUE',
           subject: `decrement in ${counts.name}`,
-          cause: `the rate limit ${describe(counts.name)} could not take a request back, so it may stay counted`,
+          cause: `the rate limit ${describe(counts.name)} could not refund a request, so it may stay counted`,
           detail: messageOf(error),
         })
       }

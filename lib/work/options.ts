@@ -349,7 +349,7 @@ export function finishedSettings(given: FinishedOptions) {
 function pageSettings(state: string, { limit = 100, from }: FinishedOptions) {
   const next = state === 'running' ? /^[\w-]{24}$/ : /^\d{1,16}(-\d{1,16})?$/
   const isPage = from === undefined || (typeof from === 'string' && next.test(from))
-  if (!isPage) throw refuse('from', from, `the next of another page of ${state} jobs`)
+  if (!isPage) throw refuse('from', from, `the next cursor from a previous page of ${state} jobs`)
   return { limit: checkInteger('limit', limit, 1, 1_000), from }
 }
 

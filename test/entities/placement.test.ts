@@ -35,7 +35,7 @@ t.test('a host with another queue or none gets no entities and can still call, a
     await cluster.sim.run(500)
   })
   t.match(warnings.toSorted(), [
-    /serves the entities of counter, .*Either side may have the right states/,
+    /serves the entities of counter, .*Either side may have the up-to-date entity states/,
     /hosts no entities of counter, .*another queue. Either side/,
     /hosts no entities of counter, .*a queue, which this one lacks. Either side/,
   ])

@@ -55,7 +55,7 @@ async function work({ t, world, a }: Scene, use: (work: Dispatcher) => Promise<u
   await world.settle(dispatcher.stop())
 }
 
-const long = /is a duration in milliseconds, got 315360000000, which looks like a moment$/
+const long = /is a duration in milliseconds, got 315360000000, which looks like a timestamp$/
 const passed = /^expiresAt must be unix time in milliseconds, .* This time has passed$/
 
 const calls: readonly Row[] = [

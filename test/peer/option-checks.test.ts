@@ -149,6 +149,8 @@ t.test('errors about keys and certificates do not contain them', async (t) => {
     [{ network: Array.from({ length: 9 }, (_, i) => `Tr0ub4dor&3 number ${i}`) }, /a list of 9/],
     [{ network: ['Tr0ub4dor&3 is long enough', 7] }, /network must be .*, got a number/],
     [{ network: null }, /network must be .*, got null/],
+    [{ network: {} }, /network must be .*, got an object$/],
+    [{ tls: null }, /tls must be .*, got null$/],
     [{ network: 'Tr0ub4dor&3 is long enough', tls: one }, /network or tls, got both/],
     [{ network: 'Tr0ub4dor&3 is long enough', transport: someTransport }, /not for the transport given/],
     [{ tls: one.key }, /tls must be an object with cert, key, ca.*, got a string/],
@@ -200,7 +202,9 @@ t.test('HTTP is off by default, and its options are checked', async (t) => {
   t.equal(checkOptions({ http: { token: 'from-a-file\r\n' } }).http?.token, 'from-a-file')
   const wrong: [unknown, RegExp][] = [
     [{ token: 'short' }, /http\.token must have 8 characters or more.*, got 5/],
-    [{ token: 'with a space in it' }, /http\.token/],
+    [{ token: 'with a space in it' }, /http\.token must have only ASCII .*, got whitespace at position 5$/],
+    [{ token: 'two\nlines of text' }, /got whitespace at position 4$/],
+    [{ token: 'pässword123' }, /got a non-ASCII or control character at position 2$/],
     [{ maxBodyBytes: 1 }, /http\.maxBodyBytes must be .*, got 1/],
     [{ path: 'cluster' }, /http\.path must be a path .*, got "cluster"/],
     [{ path: '/a/../b' }, /http\.path/],

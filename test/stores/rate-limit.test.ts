@@ -37,7 +37,7 @@ t.test('a decrement warns in an outage, where an increment rejects', async (t) =
   await using queue = await openQueue('memory:')
   const store = rateLimitStore(queue.store('s'))
   queue.setFaults({ isAway: true })
-  t.match(await warningsOf(() => store.decrement('anna')), [/"s" could not take a request back/])
+  t.match(await warningsOf(() => store.decrement('anna')), [/"s" could not refund a request/])
   await t.rejects(store.increment('anna'), { code: 'ERR_QUEUE' })
   queue.setFaults({})
 })

@@ -59,7 +59,7 @@ export function checkDuration(name: string, value: unknown, code: ErrorCode): nu
 /** As {@link checkDuration}, for an argument where a release took any length. Years cause a warning. */
 export function tolerateDuration(name: string, value: unknown): number {
   if (!looksLikeMoment(value)) return checkDuration(name, value, 'ERR_OPTION')
-  warnOnce(`long ${name}`, `${name} is a duration in milliseconds, got ${value}, which looks like a moment`)
+  warnOnce(`long ${name}`, `${name} is a duration in milliseconds, got ${value}, which looks like a timestamp`)
   return value
 }
 

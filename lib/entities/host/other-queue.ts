@@ -20,7 +20,7 @@ export function otherQueueWarning(
   return {
     code: 'ERR_QUEUE',
     subject: role,
-    cause: `${role}, and ${difference}. Either side may have the right states`,
+    cause: `${role}, and ${difference}. Either side may have the up-to-date entity states`,
     remedy: 'check which queue has them, stop all hosts, and start them with that queue or with { host: false }',
   }
 }

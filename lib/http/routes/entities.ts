@@ -25,7 +25,7 @@ export function entityRoutes(work: Dispatcher): Route[] {
       path: '/entities/:type',
       writes: true,
       summary:
-        'A page of the stored keys of a type of entities: { keys, next }. ?from= takes the next of the page before, ' +
+        'A page of the stored keys of a type of entities: { keys, next }. ?from= takes the previous next cursor, ' +
         'and ?limit= the number of keys, 100 by default.',
       query: ['limit', 'from'],
       answer: async (exchange) => {

@@ -43,7 +43,7 @@ export function queueRoutes(work: Dispatcher): Route[] {
       summary:
         'The oldest 100 dead letters of a job name: tokens, inputs up to 256 KiB, and errors. ?preview=1000 returns ' +
         'the inputs as text, cut to that many characters. With ?state=waiting, delayed, running or dead, a page of ' +
-        'the jobs in that state: { jobs, next }. ?from= takes the next of the page before, and ?limit= the number of ' +
+        'the jobs in that state: { jobs, next }. ?from= takes the previous next cursor, and ?limit= the number of ' +
         'jobs, 100 by default. There ?preview= adds the input as text, attempts, worker, and error with its stack. ' +
         '?order=newest reverses both lists of dead letters. On PostgreSQL, ?state=finished lists recent outcomes.',
       query: ['preview', 'state', 'limit', 'from', 'order', 'bounded'],

@@ -85,7 +85,7 @@ export class ServerConnection {
       const welcome = (frame: Uint8Array): void => {
         const note = decodeNote(kinds.welcome, frame)
         if (note?.['protocol'] !== protocol) {
-          return fail(refused(channel, `the process at ${path} is no server of this protocol`))
+          return fail(refused(channel, `the process at ${path} is not a compatible netcluster server`))
         }
         clearTimeout(timer)
         signal.removeEventListener('abort', aborted)

@@ -36,7 +36,7 @@ export class MissedEventCheck {
         kind: 'limit',
         subject: 'missed events',
         cause: `a limit is reached: ${sender} dropped events before they arrived here`,
-        remedy: 'say fewer events there, or raise its maxEventBytes',
+        remedy: 'publish fewer events on that peer, or raise its maxEventBytes',
       }
     }
     const paused = [view.name, sender].find((peer) => this.#problemsOf(peer).some(({ kind }) => kind === 'stall'))
@@ -52,7 +52,7 @@ export class MissedEventCheck {
       kind: 'loss',
       subject: 'missed events',
       cause: `events of ${sender} expired before they arrived here, unless a burst displaced them there`,
-      remedy: 'look for a pause or a network fault that outlasted their durationMS, and for a limit in the log there',
+      remedy: 'look for a stall or network outage longer than their durationMS, and for a limit logged by the sender',
     }
   }
 }

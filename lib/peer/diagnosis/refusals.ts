@@ -64,9 +64,9 @@ export class RefusalCheck {
       case 'limit:peers':
         return limit('raise maxPeers')
       case 'limit:connections':
-        return limit('find the client or proxy that opens so many')
+        return limit('find the client or proxy that is opening these connections')
       case 'security:clock':
-        return found('clock', 'has another time', 'synchronize the clocks, as by NTP')
+        return found('clock', 'has another time', 'synchronize the clocks, for example with NTP')
       case 'security:name':
         return found('address', 'uses the same address as this peer', 'give each peer its own option address or port')
       case 'security:closed':

@@ -7,12 +7,12 @@ import type { PeerPort } from '../port.js'
  */
 export function reportAborted(port: PeerPort, lost: LostThing, name: string, count: number): void {
   if (count === 0) return
-  const cause = `a stop has given up running ${lost} of ${JSON.stringify(name)}`
+  const cause = `shutdown abandoned running ${lost} of ${JSON.stringify(name)}`
   const isHeard = !port.stops.isFinishing
   const remedy = remedyOfStop(port)
   port.reporter.report({ code: 'ERR_STOPPED', subject: name, cause, remedy, lost, count, isHeard })
 }
 
 export function remedyOfStop({ stops }: PeerPort): string {
-  return stops.isFinishing ? 'give the stop a longer grace' : 'stop with peer.stop({ grace }) and enough time'
+  return stops.isFinishing ? 'pass a longer grace to stop()' : 'stop with peer.stop({ grace }) and enough time'
 }

@@ -116,7 +116,7 @@ export class MemoryConnection implements EmbeddedHost {
 
   #failWith(chance: number): void {
     if (!happens(this.#parts.random, chance)) return
-    throw new TelepathineError('ERR_QUEUE', 'the queue failed by chance (failures)')
+    throw new TelepathineError('ERR_QUEUE', 'simulated random queue failure (failures)')
   }
 
   #withFaults(engine: EmbeddedEngine): Engine {

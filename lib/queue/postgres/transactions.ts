@@ -46,7 +46,7 @@ export function transactionsOf(engine: Engine, installed: Installed, notices: En
         throw refuse(
           'client',
           client,
-          'what runs the transaction, with query(text, values), such as pool.connect() gives',
+          'the client running the transaction, with query(text, values), as from pool.connect()',
         )
       }
       if ('id' in job) checkDeduping(installed)

@@ -44,7 +44,12 @@ export class Outcomes {
     if (signal?.aborted === true) giveUp()
     onAbort(signal, giveUp)
     const cancelTimer = afterLong(this.#clock, timeoutMs, () => {
-      reject(new CallError('ERR_TIMEOUT', `job ${token} had no outcome within ${timeoutMs} ms; it goes on`))
+      reject(
+        new CallError(
+          'ERR_TIMEOUT',
+          `timed out after ${timeoutMs} ms waiting for job ${token}; the job was not canceled`,
+        ),
+      )
     })
     const look = (known?: Uint8Array): void => {
       if (known === undefined) engine.outcome(token).then((stored) => stored && found(stored), reject)

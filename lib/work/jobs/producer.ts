@@ -107,7 +107,7 @@ export class Producer {
     const added = dedupe === undefined ? job : deduped(job, dedupeId(service, dedupe), input, settings)
     const { isInTransaction, unknown, token = job.token } = await transactions.add(client, added, blob)
     if (!isInTransaction) {
-      const remedy = 'pass the connection that has run begin, and not a pool'
+      const remedy = 'pass the connection that ran BEGIN, not a pool'
       const cause = `client of ${describe(service)} is in no transaction, so a rollback cannot remove the job`
       warnOnce(`client ${service}`, `${cause}: ${remedy}`)
     }

@@ -131,7 +131,7 @@ export class Settlement {
 
   /** @param token of the failed job that this one waits for */
   predecessorFailed(delivery: Delivery, token: string): Promise<void> {
-    const message = `the job ${token} failed, which has to be done before`
+    const message = `the job ${token} failed, and this job depends on it`
     return this.#bury(delivery, this.#failure(delivery, 'ERR_ABORTED', message))
   }
 

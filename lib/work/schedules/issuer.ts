@@ -132,6 +132,6 @@ function aheadWarning({ id, lastMs }: Schedule, nowMs: number): Report {
   const cause =
     `the schedule ${describe(id)} has reached ${timeText(lastMs)}, but it is ${timeText(nowMs)} here: ` +
     'a clock is or was wrong'
-  const remedy = 'no time gets a second job, unless you unschedule it and define it again'
+  const remedy = 'times that already ran are skipped, unless you unschedule it and define it again'
   return { code: 'ERR_QUEUE', subject: 'schedule ahead', cause, remedy }
 }

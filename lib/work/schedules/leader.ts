@@ -41,7 +41,7 @@ export class Leaders {
     if (this.#port.isRunning) leader.start()
     return () => {
       if (this.#leaders.delete(leader)) withdrawAdvert()
-      return leader.stop(`${JSON.stringify(name)} is not led here any more`)
+      return leader.stop(`this peer stepped down as leader of ${JSON.stringify(name)}`)
     }
   }
 

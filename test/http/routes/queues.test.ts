@@ -24,7 +24,7 @@ t.test('the jobs of a name are listed by state, in pages', async (t) => {
   for (const [query, message] of [
     ['state=done', /^state must be waiting, delayed, running, dead, got "done"$/],
     ['state=dead&limit=0', /^limit must be an integer from 1 to 1000, got 0$/],
-    ['state=dead&from=[]', /^from must be the next of another page of dead jobs, got "\[\]"$/],
+    ['state=dead&from=[]', /^from must be the next cursor from a previous page of dead jobs, got "\[\]"$/],
   ] as const)
     t.match(await list(query), { error: { code: 'ERR_OPTION', message } })
 })
