@@ -45,7 +45,7 @@ function readPage(path: string): Page {
   const text = readFileSync(path, 'utf8').replaceAll('\r\n', '\n')
   if (path.endsWith('.md')) {
     const markdown = text.replaceAll(headingPattern, (all, heading) => (heading ? keepAnchor(all) : all))
-    return { title: /^# (.+)/.exec(markdown)?.[1] ?? path, markdown }
+    return { title: /^# (.+)/m.exec(markdown)?.[1] ?? path, markdown }
   }
   const ending = posix.extname(path).slice(1)
   return { title: path, markdown: `# ${path}\n\n\`\`\`${languages[ending] ?? ending}\n${text.trimEnd()}\n\`\`\`\n` }

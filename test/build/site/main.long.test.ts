@@ -66,7 +66,7 @@ t.test('each guide has its title, its anchors and one place in the sidebar', asy
     ['Start here', 'Features', 'More features'],
   )
   for (const { text, anchors, url } of guides) {
-    const title = /^# (.+)/.exec(text)![1]!
+    const title = /^# (.+)/m.exec(text)![1]!
     t.match(pages.get(url)?.replaceAll('&#39;', "'"), `<title>${title} | telepathine</title>`, url)
     t.strictSame(
       [...anchors].filter((anchor) => !leadsSomewhere(url, `#${anchor}`)),
