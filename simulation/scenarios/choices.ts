@@ -57,7 +57,7 @@ export const choices = {
   },
   gray: {
     name: 'gray',
-    about: 'calls during one-way outages, loss, a broken link or a small MTU',
+    about: 'calls while one peer has a one-way outage, packet loss, a broken link or a small MTU',
     options: ['seconds', 'count'],
     allWrite: true,
   },

@@ -26,9 +26,9 @@ const jobHint = '; add --job to send to a job that peers serve'
 export function send(program: Command): void {
   peerCommand(program, 'send')
     .description('send a task to a worker app and print the result')
-    .argument('<app>', 'app path (apps/<folder>/<worker>), or a job name with --job')
+    .argument('<app>', 'app path (apps/<folder>/<worker>), or a service or job name with --job')
     .argument('[json]', 'task input, parsed as JSON if valid and otherwise sent as text; use - to read from stdin')
-    .option('--job', 'treat <app> as a job name registered with serve()')
+    .option('--job', 'treat <app> as a service or job name registered with serve()')
     .option('--stream', 'print each result as a line of JSON as soon as it arrives')
     .option('--timeout <seconds>', 'task timeout (default: 30)', integer(1, 86_400))
     .option('--target <peer>', 'run the task on this peer')

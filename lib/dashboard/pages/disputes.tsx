@@ -57,7 +57,7 @@ function DisputeItem({ about, peer, rumours, isOpen, now }: Dispute & { readonly
         {peer ? (
           <>
             {' '}
-            seen as <State of={peer.state} />
+            seen locally as <State of={peer.state} />
           </>
         ) : (
           <span class="faint"> unknown to this peer</span>

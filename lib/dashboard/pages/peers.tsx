@@ -46,7 +46,7 @@ export function Peers() {
         by: ({ keys }) => keys ?? -1,
       },
       { id: 'bytes', title: 'Size', cell: (peer) => bytes(peer.bytes), by: (peer) => peer.bytes },
-      { id: 'version', title: 'Version', cell: ({ version }) => count(version), by: ({ version }) => version },
+      { id: 'version', title: 'Log version', cell: ({ version }) => count(version), by: ({ version }) => version },
       { id: 'metadata', title: 'Metadata', cell: ({ metadata }) => <Text of={metadata} className="mono" /> },
     ],
     [self, now],
