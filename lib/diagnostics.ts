@@ -1,240 +1,244 @@
 /**
- * Typed channels of `node:diagnostics_channel`, for monitoring and tracing.
+ * Typed `node:diagnostics_channel` channels for monitoring and tracing.
  *
  * @packageDocumentation
  */
 import { channel, type Channel, tracingChannel, type TracingChannel } from 'node:diagnostics_channel'
 
 /**
- * The channels of `node:diagnostics_channel` on which this library publishes, and their messages. A channel without
- * subscribers costs one check of a flag.
+ * Maps the name of each `node:diagnostics_channel` channel that this library publishes to its message type. When a
+ * channel has no subscribers, the only overhead is a flag check.
  *
- * Subscribers run synchronously: they must be quick and not call the peer. Names and reasons partly come from other
- * peers and can contain anything.
+ * Subscribers run synchronously, so they must return quickly and must not call the peer's methods. Treat names and
+ * reasons as untrusted input, because some come from other peers.
  */
 export interface DiagnosticMessages {
-  /** A peer was discovered, or returned with a new incarnation. */
+  /** Published when a peer is discovered, or rejoins with a new incarnation. */
   'telepathine:peer:new': PeerMessage
-  /** A peer is alive. */
+  /** Published when a peer is marked alive. */
   'telepathine:peer:start': PeerMessage
-  /** A peer left, or was declared dead. */
+  /** Published when a peer leaves or is declared dead. */
   'telepathine:peer:stop': StopMessage
-  /** An observer suspects a peer because of its silence. */
+  /** Published when an observer suspects a peer because it has stopped responding. */
   'telepathine:peer:suspect': SuspicionMessage
-  /** A suspected peer has answered. */
+  /** Published when a suspected peer responds. */
   'telepathine:peer:trust': PeerMessage
-  /** The data of a dead peer were removed. */
+  /** Published when a dead peer's data is removed. */
   'telepathine:peer:forgotten': PeerMessage
-  /** A gossip message is sent. `digest` and `delta` belong to anti-entropy, which repairs losses. */
+  /** Published when a gossip message is sent. Anti-entropy uses `digest` and `delta` to recover lost updates. */
   'telepathine:message:sent': GossipMessage
-  /** A gossip message arrived. It has not been parsed yet and may be malformed. */
+  /** Published when a gossip message arrives. The message hasn't been parsed yet, so it may be malformed. */
   'telepathine:message:received': GossipMessage
-  /** A message or connection was refused. This reports each one, `peer:rejected` a sample. */
+  /** Published for every rejected message or connection, unlike the `peer:rejected` event, which is sampled. */
   'telepathine:rejected': RejectedMessage
-  /** A connection to or from a peer is ready. */
+  /** Published when an incoming or outgoing connection to a peer is ready. */
   'telepathine:link:up': LinkMessage
-  /** A connection ended or could not be opened. Not reported when this peer closed it. */
+  /** Published when a connection closes or fails to open, unless this peer closed it. */
   'telepathine:link:down': LinkDownMessage
-  /** `set` or `say` returned false because of the backlog (`held`), or the backlog has been sent (`drained`). */
+  /** Published when a backlog makes `set` or `say` return `false` (`held`), and when it has been sent (`drained`). */
   'telepathine:backpressure': BackpressureMessage
-  /** A starting peer has read its snapshot. */
+  /** Published when a peer has read its snapshot at startup. */
   'telepathine:snapshot:loaded': SnapshotMessage
-  /** A call from this process goes to a worker: the first attempt, or a further one. */
+  /** Published each time this process sends a call to a worker, including retries. */
   'telepathine:call:attempt': AttemptMessage
-  /** An incoming call was refused. */
+  /** Published when an incoming call is rejected. */
   'telepathine:serve:refused': RefusedMessage
-  /** A worker app on this peer has changed its state. */
+  /** Published when a worker app on this peer changes state. */
   'telepathine:app:state': AppMessage
 }
 
 /**
- * The tracing channels `tracing:telepathine:call:start` and so on; see `TracingChannel` of Node.js. `start` and `end`
- * surround the beginning of a call or handler, `asyncStart` and `asyncEnd` its outcome. `error` precedes the outcome of
- * a failure. All messages of one call are the same object.
+ * Maps each tracing channel's name to its message type. Each is a Node.js `TracingChannel`, made up of channels such as
+ * `tracing:telepathine:call:start`.
+ *
+ * `start` and `end` are published around the start of a call or handler, and `asyncStart` and `asyncEnd` around its
+ * completion. On failure, `error` is published before the completion events. All events for a call share the same
+ * message object.
  */
 export interface DiagnosticTraces {
-  /** A call from this process, from its beginning to its outcome. */
+  /** Traces an outgoing call from start to completion. */
   'telepathine:call': CallMessage
-  /** A call that a handler of this process serves, from the start of the handler. */
+  /** Traces an incoming call, from the moment its handler starts in this process. */
   'telepathine:serve': ServeMessage
 }
 
-/** Something about another peer. */
+/** A diagnostic message about another peer. */
 export interface PeerMessage {
-  /** Name of the reporting peer; a process can have several. */
+  /** The name of the reporting peer. One process can run several peers. */
   readonly self: string
-  /** Name of the other peer. */
+  /** The name of the remote peer. */
   readonly peer: string
 }
 
-/** A peer is no longer alive. */
+/** The message published when a peer leaves or is declared dead. */
 export interface StopMessage extends PeerMessage {
-  /** Whether it left in good order. */
+  /** Why the peer stopped: `left` if it shut down, or `failed` if it was declared dead. */
   readonly reason: 'left' | 'failed'
 }
 
-/** A peer is suspected. */
+/** The message published when a peer is suspected of having failed. */
 export interface SuspicionMessage extends PeerMessage {
-  /** Name of the first observer that suspected it, as far as known here. */
+  /** The name of the first observer to suspect the peer, as far as the reporting peer knows. */
   readonly by: string
 }
 
-/** A message of the gossip protocol. */
+/** Describes a gossip message that was sent or received. */
 export interface GossipMessage {
-  /** Name of the reporting peer. */
+  /** The name of the reporting peer. */
   readonly self: string
-  /** The receiver, or the address of the sender. For datagrams that is a socket's address. */
+  /** The recipient of a sent message, or the sender's address for a received one (a socket address for datagrams). */
   readonly peer: string
-  /** Kind of the message; `unknown` for kinds of a later release. */
+  /** The type of gossip message, or `unknown` for a type added in a newer release. */
   readonly kind: 'heartbeat' | 'echo' | 'digest' | 'delta' | 'news' | 'unknown'
-  /** How it travels. */
+  /** Whether the message was sent as a datagram or over a stream. */
   readonly via: 'datagram' | 'stream'
-  /** Length of the message. */
+  /** The size of the message, in bytes. */
   readonly bytes: number
 }
 
-/** A message or connection was refused. */
+/** Describes a rejected message or connection. */
 export interface RejectedMessage {
-  /** Name of the reporting peer. */
+  /** The name of the reporting peer. */
   readonly self: string
-  /** Address of the sender. The sender of an unsealed datagram can forge it. */
+  /** The sender's address. It can be spoofed if the message is an unencrypted datagram. */
   readonly address: string
-  /** The reason, in words. */
+  /** A human-readable reason for the rejection. */
   readonly reason: string
-  /** The kind of reason; see the metric `telepathine_rejected_total`. */
+  /** The rejection category, as used in the `telepathine_rejected_total` metric. */
   readonly kind: string
 }
 
-/** A connection. */
+/** The message published when a connection to a peer is ready. */
 export type LinkMessage = PeerMessage
 
-/** A connection ended. */
+/** The message published when a connection closes or fails to open. */
 export interface LinkDownMessage extends PeerMessage {
-  /** How it ended. `refused`: the host answers, but nothing listens on the port. */
+  /** How the connection ended. `refused` means that the host is reachable, but nothing is listening on the port. */
   readonly how: 'closed' | 'refused' | 'unreachable'
 }
 
-/** The backlog of own updates has changed. */
+/** The message published when a peer's send backlog causes backpressure, or drains. */
 export interface BackpressureMessage {
-  /** Name of the reporting peer. */
+  /** The name of the reporting peer. */
   readonly self: string
-  /** What happened. */
+  /** `held` if `set` or `say` returned `false` because of the backlog, or `drained` if the backlog has been sent. */
   readonly state: 'held' | 'drained'
 }
 
-/** A snapshot was read. */
+/** The message published when a peer has read its snapshot at startup. */
 export interface SnapshotMessage {
-  /** The file. */
+  /** The path to the snapshot file. */
   readonly file: string
-  /** The previous incarnation; 0 if there was none or the file could not be used. */
+  /** The peer's previous incarnation, or 0 if there was none or the file was unusable. */
   readonly incarnation: number
-  /** Names of the peers to join through. */
+  /** The names of the saved peers through which this peer can rejoin the cluster. */
   readonly peers: readonly string[]
 }
 
-/** Position of a call in its trace, in the format of W3C Trace Context. */
+/** A call's position in its trace, in W3C Trace Context format. */
 export interface TraceContext {
-  /** `00-<trace id>-<span id>-<flags>`. */
+  /** The `traceparent` value, in the form `00-<trace id>-<span id>-<flags>`. */
   readonly traceparent: string
-  /** State of tracing vendors; may be empty. */
+  /** Vendor-specific trace data. Can be empty. */
   readonly tracestate: string
 }
 
 /**
- * What the caller waits for: one result, several, or only acceptance by a worker (`push`) or by a queue (`enqueue`).
+ * The type of call, which determines what the caller waits for: one result (`request`), multiple results (`stream`),
+ * acceptance by a worker (`push`) or acceptance by a queue (`enqueue`).
  */
 export type CallKind = 'request' | 'stream' | 'push' | 'enqueue'
 
-/** A call from this process. */
+/** Describes an outgoing call on the `telepathine:call` tracing channel. */
 export interface CallMessage {
-  /** Name of the peer that calls. */
+  /** The name of the calling peer. */
   readonly self: string
-  /** Name of the service. */
+  /** The name of the service being called. */
   readonly service: string
-  /** What kind of call it is. */
+  /** The type of call. */
   readonly kind: CallKind
   /**
-   * The trace context that travels with the call. A subscriber of `start` may set it if OpenTelemetry has not. An
-   * invalid trace parent is dropped.
+   * The trace context propagated with the call. A `start` subscriber can set it if OpenTelemetry hasn't. An invalid
+   * `traceparent` is dropped.
    */
   trace: TraceContext | undefined
-  /** Name of the worker that the last attempt went to; undefined before the first. */
+  /** The name of the worker that the latest attempt was sent to, or `undefined` before the first attempt. */
   worker: string | undefined
-  /** Attempts so far. */
+  /** The number of attempts so far. */
   attempts: number
-  /** The result, unless the call failed. */
+  /** The result, if the call succeeded. */
   result?: unknown
   /** The error, if the call failed. */
   error?: unknown
 }
 
-/** A call that this process serves. */
+/** Describes an incoming call on the `telepathine:serve` tracing channel. */
 export interface ServeMessage {
-  /** Name of the peer that serves it. */
+  /** The name of the peer handling the call. */
   readonly self: string
-  /** Name of the service. */
+  /** The name of the service being called. */
   readonly service: string
-  /** What kind of call it is. */
+  /** The type of call. */
   readonly kind: CallKind
-  /** Name of the peer that calls. */
+  /** The name of the calling peer. */
   readonly from: string
-  /** Number of the caller's attempt, from 1. */
+  /** The caller's attempt number, starting at 1. */
   readonly attempt: number
-  /** The trace context of the call. */
+  /** The trace context received with the call. */
   readonly trace: TraceContext | undefined
-  /** The error that the handler threw. */
+  /** The error thrown by the handler, if any. */
   error?: unknown
 }
 
-/** A call goes to a worker. */
+/** The message published each time a call is sent to a worker. */
 export interface AttemptMessage {
-  /** Name of the peer that calls. */
+  /** The name of the calling peer. */
   readonly self: string
-  /** Name of the service. */
+  /** The name of the service being called. */
   readonly service: string
-  /** Name of the worker. */
+  /** The name of the worker that the call is sent to. */
   readonly worker: string
-  /** From 1. */
+  /** The attempt number, starting at 1. */
   readonly attempt: number
 }
 
-/** An incoming call was refused. */
+/** The message published when an incoming call is rejected. */
 export interface RefusedMessage {
-  /** Name of the reporting peer. */
+  /** The name of the reporting peer. */
   readonly self: string
-  /** Name of the peer that calls. */
+  /** The name of the calling peer. */
   readonly from: string
-  /** The requested service, which may not exist; empty if it is no longer known. */
+  /** The name of the requested service, which may not exist. Empty if the name is no longer known. */
   readonly service: string
-  /** Why. */
+  /** Why the call was rejected. */
   readonly reason: string
 }
 
-/** A worker app has changed its state. */
+/** The message published when a worker app changes state. */
 export interface AppMessage {
-  /** Name of the peer that runs it. */
+  /** The name of the peer running the app. */
   readonly self: string
-  /** `folder/worker`. */
+  /** The app's name, in the form `folder/worker`. */
   readonly app: string
-  /** The new state: `running`, `stopped` and so on. */
+  /** The app's new state, such as `running` or `stopped`. */
   readonly state: string
-  /** The error, if there was one. */
+  /** The error message, if any. */
   readonly error: string | undefined
 }
 
-/** Names of the channels. */
+/** The name of a diagnostics channel. */
 export type Name = keyof DiagnosticMessages
-/** Names of the tracing channels. */
+/** The name of a tracing channel. */
 export type TraceName = keyof DiagnosticTraces
 
-/** A channel with the type of its messages. */
+/** A diagnostics channel with typed messages. */
 export type Told<N extends Name> = Channel<unknown, DiagnosticMessages[N]>
 
 function typedChannel<N extends Name>(name: N): Told<N> {
   return channel(name) as Told<N>
 }
 
-/** The channels, to publish on. */
+/** The diagnostics channels that this library publishes to, keyed by name. */
 export const channels: { readonly [N in Name]: Told<N> } = {
   'telepathine:peer:new': typedChannel('telepathine:peer:new'),
   'telepathine:peer:start': typedChannel('telepathine:peer:start'),
@@ -254,16 +258,16 @@ export const channels: { readonly [N in Name]: Told<N> } = {
   'telepathine:app:state': typedChannel('telepathine:app:state'),
 }
 
-/** The tracing channels, to publish on. */
+/** The tracing channels that this library publishes to, keyed by name. */
 export const traces: { readonly [N in TraceName]: TracingChannel<unknown, DiagnosticTraces[N]> } = {
   'telepathine:call': tracingChannel<unknown, CallMessage>('telepathine:call'),
   'telepathine:serve': tracingChannel<unknown, ServeMessage>('telepathine:serve'),
 }
 
 /**
- * Subscribes to a channel with the type of its messages. It is `subscribe` of `node:diagnostics_channel` with types.
+ * Subscribes to a diagnostics channel. This is a typed version of `subscribe` from `node:diagnostics_channel`.
  *
- * @returns a function that ends the subscription
+ * @returns A function that unsubscribes the listener.
  */
 export function subscribe<N extends Name>(name: N, listener: (message: DiagnosticMessages[N]) => void): () => void {
   const heard = (message: unknown): void => listener(message as DiagnosticMessages[N])

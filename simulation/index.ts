@@ -1,5 +1,5 @@
 /**
- * Simulates a whole cluster in one process, on virtual time, for tests.
+ * Simulates an entire cluster in one process, using virtual time, for testing.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,5 @@
 /**
- * Worker apps: programs that run on every peer of a cluster, and how they get there.
+ * Deploys worker apps and runs them on every peer in a cluster.
  *
  * @packageDocumentation
  */

@@ -36,10 +36,10 @@ const definitions = new WeakMap<object, Definition>()
 
 // a default of `Methods` that names `State` would fix it before the compiler has read `state: (key) => …`
 /**
- * Defines a type of entities. All peers that host or call them pass it to {@link Entities}.
+ * Defines an entity type. Pass the result to {@link Entities} on every peer that hosts or calls these entities.
  *
- * @param name 1 to 100 letters, digits, `-`, `_`, `.` or `:`
- * @throws TelepathineError `ERR_KEY` for an invalid name, `ERR_OPTION`
+ * @param name The type's name: 1 to 100 characters, limited to letters, digits, `-`, `_`, `.` and `:`.
+ * @throws A `TelepathineError` with code `ERR_KEY` if the name is invalid, or `ERR_OPTION`.
  */
 export function defineEntity<State = undefined, Methods = object, Event = unknown>(
   name: string,

@@ -36,12 +36,12 @@ import { OwnMethod } from './wire.js'
 const noStats: EntityStats = Object.freeze({ open: 0, waiting: 0, listeners: 0, shards: 0 })
 
 /**
- * The entities of one type, as one peer hosts and calls them. Each key has one owner in the cluster, which runs its
- * calls one at a time. If the peer has a queue, the queue stores the states and confirms the owners.
+ * Lets a peer host and call entities (virtual actors) of one type. Each key has a single owner in the cluster, which
+ * runs that entity's calls one at a time. If the peer has a queue, it is used to store state and confirm ownership.
  *
  * ```ts
  * const rooms = new Entities(work, Room)
- * await rooms.get('tea').post('hello') // on any peer
+ * await rooms.get('tea').post('hello') // Works on any peer.
  * ```
  */
 export class Entities<Methods = EntityMethods, Event = unknown> {
@@ -68,8 +68,10 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   #withdrawn: Promise<void> | undefined
 
   /**
-   * @throws TelepathineError `ERR_OPTION`, also for a host with RabbitMQ, which stores no states; `ERR_BUSY` when this
-   * peer hosts the type already; `ERR_STOPPED`
+   * Creates a client for an entity type, and makes this peer a host for it unless the `host` option is `false`.
+   *
+   * @throws A `TelepathineError` with code `ERR_OPTION` if an argument is invalid or a host uses RabbitMQ, which can't
+   *   store state; `ERR_BUSY` if this peer already hosts the type; or `ERR_STOPPED`.
    */
   constructor(work: Dispatcher<Schema>, type: EntityType<Methods, Event>, options: EntitiesOptions = {}) {
     const parts = partsOf(work)
@@ -126,13 +128,14 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   }
 
   /**
-   * Returns the methods of the entity with this key. The entity opens at its first call.
+   * Returns a stub for calling methods on the entity with the given key. The entity opens on its first call, and calls
+   * wait while it has no owner.
    *
-   * A call rejects as {@link Dispatcher.request} does, and waits while its entity has no owner. Further errors are
-   * `ERR_DENIED` for a cycle of calls, and `ERR_QUEUE` when the state may not be stored.
+   * Calls reject with the same errors as {@link Dispatcher.request}. They also reject with `ERR_DENIED` if they form a
+   * cycle, and with `ERR_QUEUE` if the state may not have been stored.
    *
-   * @param key 1 to 512 bytes
-   * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`
+   * @param key The entity's key, 1 to 512 bytes long.
+   * @throws A `TelepathineError` with code `ERR_KEY` or `ERR_OPTION`.
    */
   get(key: string, options?: EntityCallOptions): EntityStub<Methods> {
     checkKey(key)
@@ -146,10 +149,11 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   }
 
   /**
-   * Returns the events that an entity emits from now on. The listener follows the entity to each new owner. It neither
-   * opens the entity nor keeps it open. It ends when this peer, its dispatcher or this object stops.
+   * Subscribes to an entity's future events, and returns them as an async iterator. The subscription follows the entity
+   * from owner to owner, but doesn't open it or keep it open. It ends when the peer, its dispatcher or this `Entities`
+   * instance stops.
    *
-   * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`, `ERR_STOPPED`
+   * @throws A `TelepathineError` with code `ERR_KEY`, `ERR_OPTION` or `ERR_STOPPED`.
    */
   listen(key: string, options: ListenOptions = {}): EntityEvents<Event> {
     checkKey(key)
@@ -159,10 +163,11 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   }
 
   /**
-   * Resolves to a page of the keys that have a stored state, in no particular order. A key that is stored throughout
-   * the listing appears on exactly one page.
+   * Lists the keys that have stored state, one page at a time and in no particular order. A key that remains stored for
+   * the whole listing appears on exactly one page.
    *
-   * @throws TelepathineError by rejection: `ERR_OPTION`, `ERR_QUEUE`, `ERR_TIMEOUT` without a host, `ERR_STOPPED`
+   * @throws Rejects with a `TelepathineError`: `ERR_TIMEOUT` if there is no host, `ERR_OPTION`, `ERR_QUEUE` or
+   *   `ERR_STOPPED`.
    */
   async keys(options: EntityKeysOptions = {}): Promise<EntityKeys> {
     const { after, limit } = keysSettings(options)
@@ -170,8 +175,10 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   }
 
   /**
-   * Resolves to the stored state of a key; to undefined if it has none. It neither opens the entity nor waits for its
-   * calls, and it does not migrate the state. It rejects as a call does.
+   * Reads an entity's stored state without opening the entity, waiting for its calls or running `migrate`.
+   *
+   * @returns The stored state, or `undefined` if there is none.
+   * @throws Rejects with the same errors as a method call. See {@link Entities.get}.
    */
   async read(key: string, options?: EntityCallOptions): Promise<StoredEntity | undefined> {
     return (await callOwner(this.#client, checkKey(key), OwnMethod.read, callLimits(options))) as
@@ -180,27 +187,31 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   }
 
   /**
-   * Closes the entity after its earlier calls, and then deletes its state. Resolves to whether a state existed. It does
-   * not open the entity, so it also removes a state that `open` or `migrate` cannot handle. It rejects as a call does.
+   * Waits for an entity's earlier calls, closes it and deletes its state. Because this doesn't open the entity, you can
+   * use it to remove state that `open` or `migrate` can't handle.
+   *
+   * @returns `true` if the entity had stored state.
+   * @throws Rejects with the same errors as a method call. See {@link Entities.get}.
    */
   async delete(key: string, options?: EntityCallOptions): Promise<boolean> {
     return (await callOwner(this.#client, checkKey(key), OwnMethod.delete, callLimits(options))) as boolean
   }
 
-  /** The entities of this type on this peer. */
+  /** Statistics for this entity type on this peer. */
   get stats(): EntityStats {
     return this.#host?.stats ?? noStats
   }
 
   /**
-   * Hands the entities of this peer over to other hosts, and then fails the calls made here with `ERR_STOPPED`. Running
-   * methods have `grace` milliseconds to finish. The `stop()` of the dispatcher or the peer also hands them over.
+   * Hands off this peer's entities to other hosts, and then rejects calls made through this instance with
+   * `ERR_STOPPED`. Running methods have `grace` milliseconds to finish. Stopping the dispatcher or the peer also hands
+   * off the entities.
    */
   async stop(options?: WithdrawOptions): Promise<void> {
     await this.#ownStop.stop(namedGrace(options), timeoutMsDefault)
   }
 
-  /** The same as {@link Entities.stop}, for `await using`. */
+  /** Calls {@link Entities.stop}, to support `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.stop()
   }

@@ -1,5 +1,5 @@
 /**
- * Entities: one live object for each room, session or account in the cluster.
+ * Stateful virtual actors: one live object in the cluster per room, session or account.
  *
  * @packageDocumentation
  */

@@ -1,172 +1,192 @@
-/** The call that a method serves. */
+/** Describes the call that an entity method is handling. */
 export interface EntityCall {
-  /** Name of the peer that calls. */
+  /** The name of the calling peer. */
   readonly from: string
-  /** Deadline of the call, as Unix time in milliseconds; undefined when it has none. */
+  /** The call's deadline as Unix time in milliseconds, or `undefined` if it has none. */
   readonly deadline: number | undefined
-  /** Aborts when the caller cancels the call or is lost, at the deadline, and when the entity is lost. */
+  /** Aborts if the caller cancels the call or goes away, the deadline passes, or this peer loses the entity. */
   readonly signal: AbortSignal
 }
 
-/** An open entity, as its methods and hooks see it. They all receive the same object until it closes. */
+/** An open entity, as passed to its methods and hooks. They all receive the same object until the entity closes. */
 export interface Entity<State = unknown, Event = unknown> {
-  /** The key that callers pass to {@link Entities.get}. */
+  /** The entity's key, which callers pass to {@link Entities.get}. */
   readonly key: string
   /**
-   * Each method and hook gets a copy of its own, which is stored when it returns. Other code, such as a timer, gets a
-   * copy that it must not change: that throws, or fails the running method. To change the state, such code calls a
-   * method.
+   * The entity's state. Each method and hook works on its own copy, which is stored when it returns.
+   *
+   * Other code, such as a timer callback, sees a read-only copy and must call a method to change the state. Modifying
+   * that copy either throws or causes the running method to fail.
    */
   state: State
-  /** Aborts when the entity closes, or when this peer may have lost it. */
+  /** Aborts when the entity closes, or as soon as this peer may no longer own it. */
   readonly signal: AbortSignal
   /**
-   * A fencing token. With a queue, it is higher than the token of each earlier owner. Let other systems refuse a token
-   * that is lower than any they have seen.
+   * A fencing token. With a queue, it is higher than every previous owner's token. External systems should reject a
+   * token that is lower than the highest one they have seen.
    */
   readonly token: number
-  /** The call that the running method serves; undefined in other code. */
+  /** The call that the current method is handling, or `undefined` outside a method. */
   readonly call: EntityCall | undefined
   /**
-   * Sends an event to the listeners of this entity. The events of a method leave once its state is stored, and not at
-   * all if it throws.
+   * Sends an event to this entity's listeners. Events emitted by a method are sent after its state has been stored, and
+   * are discarded if it throws.
    *
-   * @throws TelepathineError `ERR_VALUE`; `ERR_TOO_LARGE` when the events of one call exceed 8 MiB
+   * @throws A `TelepathineError` with code `ERR_VALUE`, or `ERR_TOO_LARGE` if one call emits more than 8 MiB of events.
    */
   emit(event: Event): void
   /**
-   * Keeps the entity open while it is idle; `false` ends that. This is stored with the state, so the next owner opens
-   * the entity without a call.
+   * Keeps the entity open while it is idle. Pass `false` to turn this off. The setting is stored with the state, so the
+   * next owner opens the entity without waiting for a call.
    *
-   * @throws TelepathineError `ERR_OPTION` outside of methods and hooks
+   * @throws A `TelepathineError` with code `ERR_OPTION` if called outside a method or hook.
    */
   keepOpen(isKept?: boolean): void
   /**
-   * Deletes the stored state, and ends {@link Entity.keepOpen}. `state` is the initial state again.
+   * Deletes the stored state, resets `state` to its initial value, and turns off {@link Entity.keepOpen}.
    *
-   * @throws TelepathineError `ERR_OPTION` outside of methods and hooks
+   * @throws A `TelepathineError` with code `ERR_OPTION` if called outside a method or hook.
    */
   delete(): void
 }
 
 /**
- * Why an entity closes: it is `idle`, it is `moving` to another host or its host stops, or it is `lost`. A lost entity
- * may have another owner already, and stores nothing more.
+ * Why an entity is closing:
+ *
+ * - `idle`: The entity is no longer in use.
+ * - `moving`: The entity is moving to another host, or its host is shutting down.
+ * - `lost`: Another host may already own the entity, so changes are no longer stored.
  */
 export type CloseReason = 'idle' | 'moving' | 'lost'
 
-/** The methods of an entity. Each receives the entity, and then the arguments of the caller. */
+/** An entity's methods, keyed by name. Each receives the entity, followed by the caller's arguments. */
 export type EntityMethods<State = unknown, Event = unknown> = Record<
   string,
   (entity: Entity<State, Event>, ...args: never[]) => unknown
 >
 
-/** The argument of {@link defineEntity}. */
+/** The state, methods and hooks that make up an entity type. Pass it to {@link defineEntity}. */
 export interface EntityDefinition<State, Methods, Event = unknown> {
-  /** Returns the state of an entity that has none stored. It is stored with its first change. Default: undefined. */
+  /**
+   * Returns the initial state for an entity that has none stored. The state isn't stored until it first changes.
+   * Default: the initial state is `undefined`.
+   */
   state?: ((key: string) => State) | undefined
-  /** Version of the state's shape, an integer from 1; default 1. A peer never opens the state of a later version. */
+  /** The state's schema version, a positive integer. A peer never opens state stored by a newer version. Default: 1. */
   version?: number | undefined
-  /** Converts a state of an earlier version, which is `from`, when its entity opens. Required from version 2. */
+  /** Converts state stored by an older version (`from`) when the entity opens. Required if `version` is 2 or higher. */
   migrate?: ((state: unknown, from: number) => NoInfer<State | PromiseLike<State>>) | undefined
-  /** Milliseconds without a call after which the entity closes; default 60,000. Infinity is never. */
+  /** How long the entity stays open without calls, in milliseconds. Use `Infinity` for no limit. Default: 60,000. */
   idleMS?: number | undefined
-  /** Runs before the first call. If it throws, that call fails and the entity stays closed. */
+  /** A hook that runs before the entity's first call. If it throws, that call fails and the entity stays closed. */
   open?: ((entity: Entity<NoInfer<State>, Event>) => unknown) | undefined
-  /** Runs after the last call, unless the process dies. What it throws is an `error` event of the peer. */
+  /** A hook that runs after the entity's last call, unless the process dies. If it throws, the peer emits `error`. */
   close?: ((entity: Entity<NoInfer<State>, Event>, reason: CloseReason) => unknown) | undefined
-  /** The functions that callers can call, one at a time. */
+  /** The methods exposed to callers. Each entity runs one call at a time. */
   methods: Methods & EntityMethods<NoInfer<State>, Event>
 }
 
-/** A type of entities, which {@link defineEntity} returns. */
+/** An entity type, as returned by {@link defineEntity}. */
 export interface EntityType<Methods = EntityMethods, Event = unknown> {
-  /** Identifies the type in the cluster and in the queue. */
+  /** The name that identifies this type in the cluster and in the queue. */
   readonly name: string
-  /** Only for the compiler. */
+  /** Used only for type inference. */
   readonly '~types'?: readonly [Methods, Event]
 }
 
-/** The methods of one entity, as a caller sees them. */
+/** A stub for calling one entity's methods, as returned by {@link Entities.get}. */
 export type EntityStub<Methods> = {
   readonly [Name in keyof Methods]: Methods[Name] extends (entity: never, ...args: infer Args) => infer Result
     ? (...args: Args) => Promise<Awaited<Result>>
     : never
 }
 
-/** Options of `new Entities(work, type, options)`. */
+/** Options for {@link Entities}. */
 export interface EntitiesOptions {
-  /** Whether entities may open on this peer; default true. With false it only calls and listens. */
+  /** Whether this peer hosts entities. If `false`, it can only call and listen to them. Default: `true`. */
   host?: boolean | undefined
-  /** With a queue: milliseconds after which a silent peer loses its entities; 500 to 600,000, default 5,000. */
+  /**
+   * How long an unresponsive peer keeps its entities, in milliseconds, from 500 to 600,000. Applies only with a queue.
+   * Default: 5,000.
+   */
   leaseMS?: number | undefined
   /**
-   * With a queue: whether entities wait for the end of the lease even if the port of their peer refuses connections;
-   * default false. This rules out stale reads behind a firewall, and makes a killed peer cost `leaseMS`.
+   * Whether to wait for the previous owner's lease to expire even if its port refuses connections. This prevents stale
+   * reads when a firewall blocks a live host, but failover from a killed peer then takes up to `leaseMS`. Applies only
+   * with a queue. Default: `false`.
    */
   waitForLease?: boolean | undefined
-  /** Most open entities of the type on this peer; default 250,000. Further ones fail with `ERR_OVERLOAD`. */
+  /**
+   * The maximum number of open entities of this type on this peer. Opening more fails with `ERR_OVERLOAD`.
+   * Default: 250,000.
+   */
   maxOpen?: number | undefined
-  /** Most calls that wait for one entity; default 10,000. Further calls fail with `ERR_BUSY`. */
+  /** The maximum number of waiting calls per entity. Additional calls fail with `ERR_BUSY`. Default: 10,000. */
   maxWaiting?: number | undefined
-  /** Largest encoded state in bytes; up to 760 KiB, default 512 KiB. A larger one fails with `ERR_TOO_LARGE`. */
+  /**
+   * The maximum encoded size of one entity's state in bytes, up to 760 KiB. Storing a larger state fails with
+   * `ERR_TOO_LARGE`. Default: 512 KiB.
+   */
   maxStateBytes?: number | undefined
-  /** Without a queue: most bytes of states on this peer; default 256 MiB. Growth beyond fails with `ERR_OVERLOAD`. */
+  /**
+   * The maximum total size of entity state on this peer, in bytes. Changes that would exceed it fail with
+   * `ERR_OVERLOAD`. Applies only without a queue. Default: 256 MiB.
+   */
   maxMemoryBytes?: number | undefined
 }
 
-/** Options of {@link Entities.get}, for each call through its result. */
+/** Options for {@link Entities.get}. They apply to every call made through the returned stub. */
 export interface EntityCallOptions {
   /**
-   * Milliseconds until a call fails with `ERR_TIMEOUT`; default 30,000. 0 and Infinity set no limit. A call that a
-   * method or handler makes ends at the latest with the call that it serves.
+   * How long a call can take before it fails with `ERR_TIMEOUT`, in milliseconds. Use 0 or `Infinity` for no limit. A
+   * call made from a method or handler is also limited by the deadline of the call being handled. Default: 30,000.
    */
   timeout?: number | undefined
-  /** Whether the calls inherit no deadline, abort or chain of callers from the running method; default false. */
+  /** If `true`, calls don't inherit the running method's deadline, cancellation or call chain. Default: `false`. */
   detached?: boolean | undefined
-  /** Cancels the calls when it aborts. */
+  /** A signal that cancels the calls when it aborts. */
   signal?: AbortSignal | undefined
 }
 
-/** Options of {@link Entities.keys}. */
+/** Options for {@link Entities.keys}. */
 export interface EntityKeysOptions {
-  /** Most keys of the page, 1 to 1,000; default 100. */
+  /** The maximum number of keys per page, from 1 to 1,000. Default: 100. */
   limit?: number | undefined
-  /** The `next` of the page before; default: the first page. */
+  /** The `next` cursor from the previous page. Omit it to fetch the first page. */
   from?: string | undefined
 }
 
-/** A page of {@link Entities.keys}. */
+/** A page of keys, as returned by {@link Entities.keys}. */
 export interface EntityKeys {
-  /** Keys that have a stored state. */
+  /** The keys of entities that have stored state. */
   readonly keys: string[]
-  /** The `from` of the next page; undefined on the last one. */
+  /** The cursor to pass as `from` to fetch the next page, or `undefined` if this is the last page. */
   readonly next: string | undefined
 }
 
-/** The result of {@link Entities.read}. */
+/** An entity's stored state, as returned by {@link Entities.read}. */
 export interface StoredEntity {
-  /** The state as it was stored. */
+  /** The state as it was stored, without migration. */
   readonly state: unknown
-  /** The version of the definition that has stored it. */
+  /** The `version` of the entity definition that stored the state. */
   readonly version: number
   /** Whether {@link Entity.keepOpen} is in effect. */
   readonly isKept: boolean
 }
 
-/** Options of {@link Entities.listen}. */
+/** Options for {@link Entities.listen}. */
 export interface ListenOptions {
-  /** Ends the iterator with `ERR_ABORTED` when it aborts. */
+  /** A signal that cancels the subscription. When it aborts, the iterator rejects with `ERR_ABORTED`. */
   signal?: AbortSignal | undefined
-  /** Called between two events where others may be missing. The listener is connected again by then. */
+  /** Called at the point in the stream where events may have been missed, after the listener has reconnected. */
   onMissed?: (() => unknown) | undefined
 }
 
-/** The events of one entity, in order, as an async iterator. Leaving the loop ends the listener. */
+/** An async iterator that yields one entity's events in order. Breaking out of the loop unsubscribes. */
 export interface EntityEvents<Event = unknown> extends AsyncIterableIterator<Event>, AsyncDisposable {
-  /** Resolves when the listener is connected, so that it gets all later events. Rejects if it ends before. */
+  /** Resolves once the listener is connected and will receive all later events. Rejects if it is closed first. */
   readonly ready: Promise<void>
-  /** Ends the listener and drops the unread events. */
+  /** Unsubscribes and discards any unread events. */
   return(): Promise<IteratorResult<Event>>
   /** Returns the iterator itself. */
   [Symbol.asyncIterator](): this

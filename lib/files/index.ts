@@ -1,5 +1,5 @@
 /**
- * File sync: copies the files of a folder to other peers, in one direction or in both.
+ * Syncs a directory's files to other peers, one-way or two-way.
  *
  * @packageDocumentation
  */

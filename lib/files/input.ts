@@ -19,21 +19,22 @@ const listAll = `${taskPrefix}list`
 const review = `${taskPrefix}review `
 
 /**
- * Shares a file, or all files of a folder and its subfolders, and their changes.
- *
- * Each file is a key of the peer: `file:` and the path within the folder, with `/` on every system. The value is a
- * {@link SharedFile}. When a file is deleted, its key is deleted.
- *
- * A folder or subfolder that is empty at the start may be a missing volume, so it deletes only files that it has shown.
- *
- * A link is shared under its own name, if it is the path itself or leads to a file in the folder. Files above
- * `maxFileSize`, and names that some systems do not allow, are left out and reported by an `error` event. The last
- * shared version of such a file stays shared.
+ * The sender in a one-way sync. Publishes a file, or all files in a directory tree, along with any later changes.
  *
  * ```ts
  * const input = new FileInput(peer, 'shared')
  * await input.ready()
  * ```
+ *
+ * Each file is published as a per-peer key whose value is a {@link SharedFile}. The key is `file:` followed by the
+ * file's relative path, with `/` as the separator on all platforms. Deleting the file deletes the key.
+ *
+ * A directory or subdirectory that is empty at startup could be an unmounted volume, so deletions are replicated only
+ * for files that have appeared there since.
+ *
+ * A symlink is published under its own name if it is the path you passed in, or if it points to a file inside the
+ * directory. Files that exceed `maxFileSize` or whose names are invalid on some systems are skipped and reported in an
+ * `error` event. Their last published version remains available.
  */
 export class FileInput extends FileShare {
   readonly #path: string
@@ -52,9 +53,9 @@ export class FileInput extends FileShare {
   #watch: Watch | undefined
 
   /**
-   * Watches a file or a folder until {@link close}.
+   * Starts watching and publishing the file or directory at `path`. Call {@link close} to stop.
    *
-   * @throws TelepathineError `ERR_OPTION`
+   * @throws A `TelepathineError` with code `ERR_OPTION`.
    */
   constructor(peer: Telepathine, path: string, options: FileInputOptions = {}) {
     const config = fileConfig(options, ['keyPrefix', 'maxFileSize', 'settleMS', 'source'])
@@ -93,7 +94,7 @@ export class FileInput extends FileShare {
     return this.#watch
   }
 
-  /** Shares the present state of a file. */
+  /** Publishes a file's current state. */
   protected async update(name: string): Promise<void> {
     const watch = this.#watch
     if (!watch) return

@@ -4,29 +4,30 @@ import { refuse } from '../common/arguments.js'
 import { checkFlag, checkInteger, checkNumber, checkText, OptionReader, type Filled } from '../common/options.js'
 import { keyBytesMax } from '../gossip/config.js'
 
-/** Options of {@link FileInput}. */
+/** Options for {@link FileInput}. */
 export interface FileInputOptions {
-  /** Prefix of the keys; the name of the file follows. Default `file:`. */
+  /** The prefix added to each file's name to form its key. Default: `file:`. */
   readonly keyPrefix?: string | undefined
-  /** Largest file in bytes. A larger one is left out and reported by an `error` event. Default 1 MiB. */
+  /** The maximum file size, in bytes. Larger files are skipped and reported in an `error` event. Default: 1 MiB. */
   readonly maxFileSize?: number | undefined
-  /** Milliseconds without a change after which a file counts as complete. Default 200. */
+  /** How long a file must stay unchanged before it is considered fully written, in milliseconds. Default: 200. */
   readonly settleMS?: number | undefined
   /**
-   * A name for what a {@link FileInput} shares. An input replaces ended ones with the same name: receivers remove the
-   * files that it lacks. Default: the host name and the absolute path. Set it if a deploy changes either.
-   * {@link FileSync} ignores it.
+   * A name that identifies the set of files published by a {@link FileInput}. A new input replaces stopped inputs with
+   * the same name, and receivers remove any files that the new input doesn't have. Ignored by {@link FileSync}.
+   *
+   * Default: the hostname and absolute path. Set this option if a deploy changes either of them.
    */
   readonly source?: string | undefined
 }
 
-/** Bounds of the trash, which keeps the contents that {@link FileOutput} and {@link FileSync} replace or remove. */
+/** Retention limits for the trash, where {@link FileOutput} and {@link FileSync} save overwritten and deleted files. */
 export interface TrashOptions {
-  /** Milliseconds that a copy stays; 1,000 to `Infinity`. Default 30 days. */
+  /** How long a copy stays in the trash, in milliseconds, from 1,000 to `Infinity`. Default: 30 days. */
   readonly maxAgeMS?: number | undefined
   /**
-   * Largest sum of all copies in bytes; 4,096 to `Infinity`. Each counts in whole blocks of 4 KiB. Older versions are
-   * removed before any file's last copy. Default 256 MiB.
+   * The maximum total size of the trash in bytes, from 4,096 to `Infinity`. Each copy's size is rounded up to a
+   * multiple of 4 KiB. Older versions are evicted before the last copy of any file. Default: 256 MiB.
    */
   readonly maxSize?: number | undefined
 }
@@ -37,37 +38,48 @@ export type TrashLimits = Filled<TrashOptions>
 /** The space that a small file takes on most disks. */
 export const blockBytes = 4_096
 
-/** Options of {@link FileOutput}. */
+/** Options for {@link FileOutput}. */
 export interface FileOutputOptions {
-  /** Prefix of the keys of files. Default `file:`. */
+  /** The key prefix of the files to receive. Default: `file:`. */
   readonly keyPrefix?: string | undefined
-  /** Largest file in bytes. A larger one is not written, and is reported by an `error` event. Default 1 MiB. */
+  /** The maximum file size, in bytes. Larger files are skipped and reported in an `error` event. Default: 1 MiB. */
   readonly maxFileSize?: number | undefined
-  /** Largest sum of all written files in bytes. Default 1 GiB. */
+  /** The maximum total size of all written files, in bytes. Default: 1 GiB. */
   readonly maxTotalSize?: number | undefined
   /**
-   * Whether the files of each peer go into a subfolder with its name (`127.0.0.1_9000`, with `_` for special
-   * characters). Default false: all files share one folder, and of two with the same name the later one stays.
+   * Whether to write each peer's files to a subdirectory named after that peer, with special characters replaced by
+   * `_`, as in `127.0.0.1_9000`. Otherwise, all files go in one directory, and the newer file wins if two have the same
+   * name. Default: `false`.
    */
   readonly peerSubdirectory?: boolean | undefined
   /**
-   * Folder for the trash, and for the list of written files, by which a restarted receiver removes deleted ones.
-   * Default `telepathine` in `$XDG_STATE_HOME`, `%LOCALAPPDATA%` or `~/.local/state`.
+   * The directory for the trash and the journal. The journal lists the files that were written, so that a restarted
+   * receiver can remove those that have been deleted. Default: `telepathine` in `$XDG_STATE_HOME`, `%LOCALAPPDATA%` or
+   * `~/.local/state`.
    */
   readonly stateDirectory?: string | undefined
-  /** Bounds of the trash for replaced and removed files; false turns it off. Default true: 30 days and 256 MiB. */
+  /**
+   * Retention limits for the trash, which keeps copies of overwritten and deleted files. Pass `false` to disable it.
+   * Default: `true` (30 days and 256 MiB).
+   */
   readonly trash?: boolean | TrashOptions | undefined
 }
 
-/** Options of {@link FileSync}. */
+/** Options for {@link FileSync}. */
 export interface FileSyncOptions extends FileInputOptions {
-  /** Largest sum of all files received from other peers, in bytes. Default 1 GiB. */
+  /** The maximum total size of all files received from other peers, in bytes. Default: 1 GiB. */
   readonly maxTotalSize?: number | undefined
-  /** Milliseconds that a deletion is remembered. A peer that was away for longer restores the file. Default one day. */
+  /**
+   * How long deletions are remembered, in milliseconds. A peer that has been offline for longer brings the deleted file
+   * back. Default: one day.
+   */
   readonly rememberDeletedMS?: number | undefined
-  /** Folder for the trash and the journal. The default is that of {@link FileOutputOptions.stateDirectory}. */
+  /** The directory for the trash and the journal. Default: the same as {@link FileOutputOptions.stateDirectory}. */
   readonly stateDirectory?: string | undefined
-  /** Bounds of the trash for replaced and removed files; false turns it off. Default true: 30 days and 256 MiB. */
+  /**
+   * Retention limits for the trash, which keeps copies of overwritten and deleted files. Pass `false` to disable it.
+   * Default: `true` (30 days and 256 MiB).
+   */
   readonly trash?: boolean | TrashOptions | undefined
 }
 

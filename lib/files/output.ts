@@ -34,20 +34,21 @@ interface Offer extends Sharer {
 }
 
 /**
- * Writes the files that other peers share into a folder, and removes those that they delete.
- *
- * No file of a peer is written outside the folder, and links inside it are not followed. A file appears completely or
- * not at all. If two live peers share the same name, the later file stays; {@link FileOutputOptions.peerSubdirectory}
- * keeps both. The file of a live peer wins over that of an ended one.
- *
- * Only unchanged files that a `FileOutput` has written are removed, also after a restart. Copies stay when their sharer
- * ends or restarts. The peer's own files are not written. Replaced and removed contents stay in the
- * {@link FileOutputOptions.trash | trash}.
+ * The receiver in a one-way sync. Writes files published by other peers to a directory, and removes them when the
+ * originals are deleted. It ignores files published by its own peer.
  *
  * ```ts
  * const output = new FileOutput(peer, 'from-others')
  * output.on('written', (name, bytes) => console.log(name, bytes))
  * ```
+ *
+ * Files are written atomically and never outside the directory, and symlinks inside it aren't followed. If two live
+ * peers publish the same filename, the newer file wins, unless you set {@link FileOutputOptions.peerSubdirectory} to
+ * keep both. A live peer's file takes precedence over a stopped peer's.
+ *
+ * A file is removed only if a `FileOutput` wrote it and it hasn't been modified since. This also works across restarts.
+ * Copies remain when the sender exits or restarts. Overwritten and deleted files are saved in the
+ * {@link FileOutputOptions.trash | trash}.
  */
 export class FileOutput extends FileShare {
   readonly #path: string
@@ -72,9 +73,9 @@ export class FileOutput extends FileShare {
   #copies: SyncJournal<Copy> | undefined
 
   /**
-   * Writes to a folder until {@link close}. Creates it if necessary.
+   * Starts writing received files to the directory at `path`, creating it if necessary. Call {@link close} to stop.
    *
-   * @throws TelepathineError `ERR_OPTION`
+   * @throws A `TelepathineError` with code `ERR_OPTION`.
    */
   constructor(peer: Telepathine, path: string, options: FileOutputOptions = {}) {
     const config = fileConfig(options, [
@@ -112,7 +113,7 @@ export class FileOutput extends FileShare {
     await this.queue.passed()
   }
 
-  /** Updates a file to the version that counts. */
+  /** Updates the local copy of a file to the winning version. */
   protected async update(target: string): Promise<void> {
     const source = this.#targets.get(target)
     const [folder, copies] = [this.#folder, this.#copies]

@@ -2,51 +2,57 @@ import { createHash } from 'node:crypto'
 import { sharedMode, usualMode, type FileOnDisk } from './folder.js'
 
 /**
- * Value of a shared file's key. If two peers share the same name, the record with the later `time` wins.
- * {@link FileSync} also publishes deletions, so that a peer that was away deletes the file as well.
+ * The value stored under a shared file's key. If two peers publish the same filename, the record with the later `time`
+ * wins. {@link FileSync} also publishes deletion records, so that peers that were offline delete the file too.
  */
 export type FileRecord = SharedFile | DeletedFile
 
-/** For each run of a {@link FileSync} that has changed a file, the time of its last change that a version includes. */
+/**
+ * A file's version vector. Maps each {@link FileSync} run that has changed the file to the time of its latest change
+ * included in this version.
+ */
 export type Lineage = Readonly<Record<string, number>>
 
-/** The ancestors of a version. {@link FileInput} and releases up to 1.2.0 leave them out. */
+/** The history of a file version. Omitted by {@link FileInput}, and by telepathine 1.2.0 and earlier. */
 export interface Ancestry {
-  /** The changes that this version includes, its own among them. */
+  /** The changes included in this version, including the change that created it. */
   readonly seen?: Lineage
-  /** Hash of the contents that this version has replaced. */
+  /** The hash of the contents that this version replaced. */
   readonly replaced?: string
 }
 
-/** A file with its contents. */
+/** A published file's contents and metadata. */
 export interface SharedFile extends Ancestry {
-  /** The contents. */
+  /** The file's contents. */
   readonly data: Uint8Array
-  /** Modification time, unix ms; with `modified`, the time of the change. */
+  /** The modification time, as Unix time in milliseconds. If `modified` is set, this is the time of the change. */
   readonly time: number
-  /** Modification time of a file that has replaced a later one, unix ms. */
+  /** The modification time, as Unix time in milliseconds. Set if the file replaced one with a later timestamp. */
   readonly modified?: number
-  /** Permission bits of the shared folder and of each folder down to the file, if one is or was stricter than 755. */
+  /**
+   * The permission bits of each directory from the shared root down to the file. Set if any of them is or was stricter
+   * than 755.
+   */
   readonly folders?: readonly number[]
   /**
-   * Whether the file can be executed. Undefined: as the version that it replaces, or false for a new file. Earlier
-   * releases and systems without this permission leave the field out.
+   * Whether the file is executable. If omitted, the value is inherited from the version being replaced, or is `false`
+   * for a new file. Older releases and systems without an executable bit omit this field.
    */
   readonly executable?: boolean
   /**
-   * Permission bits, for a file that is or was more restricted than 644 or 755. Undefined: those of the file that it
-   * replaces, or the defaults for a new file.
+   * The file's permission bits. Set if they are or were stricter than 644 or 755. If omitted, an existing file keeps
+   * its permissions, and a new file uses the defaults.
    */
   readonly mode?: number
-  /** Identifies the run of the {@link FileInput} that shares the file. */
+  /** Identifies the {@link FileInput} run that published the file. */
   readonly origin?: string
 }
 
-/** A deleted file. */
+/** A tombstone that records a file's deletion. */
 export interface DeletedFile extends Ancestry {
-  /** Always true. */
+  /** Always `true`. Distinguishes this record from a {@link SharedFile}. */
   readonly deleted: true
-  /** Time of the deletion, unix ms. */
+  /** When the file was deleted, as Unix time in milliseconds. */
   readonly time: number
 }
 

@@ -22,30 +22,35 @@ const retryMs = { first: 1_000, last: 300_000 }
 /** Time that `close` waits for an overloaded peer. */
 const overloadMs = 5_000
 
-/** Events of {@link FileInput}, {@link FileOutput} and {@link FileSync} with their arguments. */
+/** The events emitted by {@link FileInput}, {@link FileOutput} and {@link FileSync}. */
 export interface FileEvents {
-  /** A file of this folder was shared with other peers. */
+  /** Emitted when a local file is published to other peers. */
   shared: [name: string, bytes: number]
-  /** This peer no longer shares a file. */
+  /** Emitted when this peer stops publishing a file. */
   withdrawn: [name: string]
-  /** A file of another peer was written to this folder. */
+  /** Emitted when a file from another peer is written to the local directory. */
   written: [name: string, bytes: number]
-  /** A file was removed from this folder because other peers deleted it. */
+  /** Emitted when a local file is removed because other peers deleted it. */
   removed: [name: string]
   /**
-   * A file was left out: `ERR_TOO_LARGE`, `ERR_KEY` for an invalid name, `ERR_DENIED` if something is in the way,
-   * `ERR_BUSY` if it keeps changing, `ERR_STOPPED` if a change was lost to a stop, or a code of the system.
-   * After a conflict or an undone restore, `ERR_DENIED` has the `path` of the losing contents.
-   * Other files are not affected. Without a listener the error becomes a process warning.
+   * Emitted when a file can't be synced. Other files aren't affected. If there is no listener, the error becomes a
+   * process warning. Its `code` is a system error code or one of the following:
+   *
+   * - `ERR_TOO_LARGE`: The file exceeds a size limit.
+   * - `ERR_KEY`: The filename is invalid.
+   * - `ERR_DENIED`: Something is blocking the file's path. This code also reports a conflict or a reverted restore, in
+   *   which case the error's `path` points to the losing version.
+   * - `ERR_BUSY`: The file keeps changing.
+   * - `ERR_STOPPED`: The peer stopped before a change could be published.
    */
   error: [error: Error]
 }
 
-/** Common base of {@link FileInput}, {@link FileOutput} and {@link FileSync}. */
+/** The base class for {@link FileInput}, {@link FileOutput} and {@link FileSync}. */
 export abstract class FileShare extends EventEmitter<FileEvents> {
-  /** The peer that shares the files. */
+  /** The peer used to sync the files. */
   protected readonly peer: Telepathine
-  /** Prefix of the keys of files. */
+  /** The prefix added to each file's name to form its key. */
   protected readonly keyPrefix: string
   /** @internal Files to update. */
   protected readonly queue = new NameQueue(
@@ -82,8 +87,8 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   }
 
   /**
-   * Resolves once the peer is bound and the existing files have been handled, except those that are being written.
-   * Rejects if the path cannot be watched or written.
+   * Resolves once the peer is listening and all existing files have been processed, except for any that are still being
+   * written. Rejects if the path can't be watched or written to.
    */
   async ready(): Promise<this> {
     await this.#opening
@@ -91,9 +96,11 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   }
 
   /**
-   * Shares the changes up to now, writes the files that have arrived, and stops. Await it before the peer stops. The
-   * files stay on disk. Those of a {@link FileInput} also stay shared; those of a {@link FileSync} are shared by the
-   * other peers that sync.
+   * Publishes pending changes, writes any files already received, and stops syncing. Await this before you stop the
+   * peer.
+   *
+   * All files remain on disk. Files from a {@link FileInput} also remain published, while files from a {@link FileSync}
+   * remain available from the other syncing peers.
    */
   close(): Promise<void> {
     if (!this.#closing) this.watch?.mark()
@@ -101,19 +108,19 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     return this.#closing
   }
 
-  /** Calls {@link FileShare.close}, for `await using`. */
+  /** Calls {@link FileShare.close}, to support `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close()
   }
 
-  /** Whether {@link close} was called. */
+  /** Whether {@link close} has been called. */
   get closed(): boolean {
     return this.#closing !== undefined
   }
 
-  /** Opens the resources and handles the existing files. */
+  /** Acquires resources and processes the existing files. */
   protected abstract open(): Promise<void>
-  /** Updates one file. After an error it is called again later. */
+  /** Syncs one file. If this fails, it is retried later. */
   protected abstract update(name: string): Promise<void>
 
   /** @internal Whether the update of a file may run beside those of other files. */
@@ -121,7 +128,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     return false
   }
 
-  /** Called after the last update, even if {@link open} has failed. */
+  /** Called after the last update, even if {@link open} failed. */
   protected finish(): void {}
 
   /** @internal The watch of the folder, once it is open. */
@@ -129,12 +136,12 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     return undefined
   }
 
-  /** Key that marks peers that sync. It does not belong to a file. */
+  /** The key that marks a peer as taking part in a two-way sync. It doesn't represent a file. */
   protected get syncMark(): string {
     return `sync:${this.keyPrefix}`
   }
 
-  /** Must be the last call in the constructor of a subclass. */
+  /** Starts syncing. Subclasses must call this at the end of their constructor. */
   protected begin(): void {
     this.atClose(portOf(this.peer).stops.add({ handOver: () => this.close() }))
     this.#opening = outsideRequest(() => this.#open())
@@ -146,19 +153,19 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     this.atClose(claimPrefix(portOf(this.peer), use, this.keyPrefix))
   }
 
-  /** Listens to the peer until closed. */
+  /** Adds an event listener to the peer, and removes it when this instance is closed. */
   protected listen(event: string, handler: (...values: never[]) => void): void {
     const listener = handler as (...values: unknown[]) => void
     this.peer.on(event, listener)
     this.atClose(() => this.peer.off(event, listener))
   }
 
-  /** Calls a function when {@link close} begins. */
+  /** Registers a cleanup function to run at the start of {@link close}. */
   protected atClose(undo: () => void): void {
     this.#undo.add(undo)
   }
 
-  /** Calls the handler for each present and future change of another peer's files. */
+  /** Calls `handler` for each file that other peers have already published, and for every later change. */
   protected listenForFiles(handler: (name: string, peer: string) => void): void {
     const handle = (peer: string, key: string) => {
       if (key === this.syncMark) this.#syncing.add(peer)
@@ -171,12 +178,12 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     }
   }
 
-  /** Whether a peer syncs or has synced. */
+  /** Returns whether the given peer is or was taking part in a two-way sync. */
   protected hasSynced(peer: string): boolean {
     return this.#syncing.has(peer)
   }
 
-  /** The names that another peer shares. */
+  /** Returns the names of the files published by another peer. */
   protected namesOf(peer: string): string[] {
     const { keyPrefix } = this
     return this.peer
@@ -184,17 +191,17 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
       .flatMap((key) => (key.startsWith(keyPrefix) ? key.slice(keyPrefix.length) : []))
   }
 
-  /** The record that another peer shares under a name. */
+  /** Returns the record that another peer has published for a file. */
   protected remote(peer: string, name: string): FileRecord | undefined {
     return toRecord(this.peer.getRemote(peer, this.keyPrefix + name))
   }
 
-  /** The newest record of a file among some peers; undefined if none shares it. */
+  /** Returns the newest record for a file among the given peers, or `undefined` if none of them publishes it. */
   protected newestOf(peers: readonly string[], name: string): FileRecord | undefined {
     return newest(peers.map((peer) => this.remote(peer, name)).filter((record) => record !== undefined))
   }
 
-  /** Publishes a record. Resolves when the peer can accept the next one. */
+  /** Publishes a file record. Resolves when the peer is ready to accept another. */
   protected async share(name: string, record: FileRecord, expiresAt?: number): Promise<void> {
     for (;;) {
       try {
@@ -208,12 +215,12 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     }
   }
 
-  /** Deletes a key of this peer. */
+  /** Stops publishing a file by deleting its key from this peer. */
   protected unshare(name: string): void {
     this.peer.delete(this.keyPrefix + name)
   }
 
-  /** Reports an error. */
+  /** Emits an `error` event, or a process warning if there is no listener. */
   protected report(error: unknown): void {
     const known = error instanceof Error ? error : new Error(String(error))
     debug('%s', known.message)
@@ -221,7 +228,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     else warnUnheard(known, portOf(this.peer).reporter)
   }
 
-  /** Schedules the files for which something was in the way. Call it after a removal. */
+  /** Schedules a retry for files whose paths were blocked. Call this after removing a file. */
   protected retryBlocked(): void {
     for (const name of this.#blocked) this.#retry(name)
     this.#blocked.clear()

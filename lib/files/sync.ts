@@ -50,21 +50,21 @@ interface Sighting {
 }
 
 /**
- * Keeps a folder equal on all peers that sync it.
- *
- * A journal holds the last synced version of each file, so a change on one side wins whatever its modification time. If
- * two peers change a file without seeing each other's change, the later one wins. The losing contents are kept beside
- * the journal, and an `error` event with the code `ERR_DENIED` names their path.
- *
- * Replaced and removed contents stay in the {@link FileSyncOptions.trash | trash}. Empty folders are not synced.
- *
- * A missing file counts as deleted only if this object sees it vanish. After a restart, or in a replaced folder, it is
- * restored and reported by an `error` event, because the folder may be a new, empty volume.
+ * Two-way sync. Keeps a directory identical on all peers that sync it. Empty directories aren't synced.
  *
  * ```ts
  * const sync = new FileSync(peer, 'our-folder')
  * await sync.ready()
  * ```
+ *
+ * A journal records the last synced version of each file, so if only one peer changes a file, that change wins
+ * regardless of its modification time. If two peers change a file before either has seen the other's change, the later
+ * change wins. The losing version is saved next to the journal, and an `error` event with the code `ERR_DENIED` gives
+ * its path. Overwritten and deleted files are saved in the {@link FileSyncOptions.trash | trash}.
+ *
+ * A missing file is treated as deleted only if this instance sees it disappear. Files that are missing after a restart,
+ * or after the directory is replaced, are restored and reported in an `error` event, because the directory could be a
+ * new, empty volume.
  */
 export class FileSync extends FileShare {
   readonly #path: string
@@ -86,9 +86,9 @@ export class FileSync extends FileShare {
   #scanned = false
 
   /**
-   * Syncs a folder until {@link close}. Creates it if necessary.
+   * Starts syncing the directory at `path`, creating it if necessary. Call {@link close} to stop.
    *
-   * @throws TelepathineError `ERR_OPTION`
+   * @throws A `TelepathineError` with code `ERR_OPTION`.
    */
   constructor(peer: Telepathine, path: string, options: FileSyncOptions = {}) {
     const config = fileConfig(options, [
@@ -196,7 +196,7 @@ export class FileSync extends FileShare {
     return !record || !('deleted' in record)
   }
 
-  /** Looks at a file, and does what `decide` says. */
+  /** Reconciles a local file with the versions on other peers. */
   protected async update(name: string): Promise<void> {
     if (this.#isReplaced) {
       this.#isReplaced = false

@@ -28,29 +28,32 @@ const folderBytesMax = 2 ** 36
 const timeoutMsDefault = 60_000
 const domainMax = 100
 
-/** Options of {@link Agent.broadcast_file}. */
+/** Options for {@link Agent.broadcast_file}. */
 export interface BroadcastOptions {
-  /** The domain whose subscribers receive the file. Default `global`. */
+  /** The domain whose subscribers receive the file. Default: `global`. */
   domain?: string | undefined
-  /** The relative path at the receivers, with `/` between its parts. Default: the name of the file. */
+  /** The file's relative path on the receivers, with `/` as the separator. Default: the filename. */
   destination?: string | undefined
-  /** Any value for the readers. It is copied at once. */
+  /** An arbitrary value to pass to each subscriber's `reader`. It is copied immediately. */
   meta?: unknown
-  /** Milliseconds from the offer until agents without the file are reported as missing. Default 60,000. */
+  /**
+   * How long agents have to receive the file once it is offered, in milliseconds. After that, they are reported as
+   * missing. Default: 60,000.
+   */
   timeout?: number | undefined
 }
 
 /** The result of {@link Agent.broadcast_file}. */
 export interface FileDelivery {
-  /** The size of the file. */
+  /** The size of the file, in bytes. */
   readonly bytes: number
-  /** Identities of the agents that received the file. */
+  /** The identities of the agents that received the file. */
   readonly delivered: readonly string[]
-  /** Subscribed agents that did not receive it, with the reason. */
+  /** The subscribed agents that didn't receive the file, each with a reason. */
   readonly missing: readonly MissingAgent[]
 }
 
-/** Receives a file from another agent. */
+/** A callback that receives a file from another agent. See {@link Agent.subscribe_to_files}. */
 export type FileReader = (data: Buffer, destination: string, meta: unknown) => unknown
 
 /** The settings of a {@link FileExchange}. */

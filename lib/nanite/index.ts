@@ -1,5 +1,5 @@
 /**
- * Nanite: agents that offer actors, and mappers that find the right one.
+ * A Nanite-style API, in which agents host actors and mappers route requests to them.
  *
  * @packageDocumentation
  */

@@ -1,8 +1,8 @@
-/** An intermediate result with a key; see {@link keyed}. */
+/** An intermediate result labeled with a key. Create one with {@link keyed}. */
 export class Keyed<T = unknown> {
-  /** Groups the results of an agent. */
+  /** The key used to group an agent's intermediate results. */
   readonly key: string
-  /** The result. */
+  /** The intermediate result. */
   readonly value: T
 
   constructor(key: string, value: T) {
@@ -14,7 +14,7 @@ export class Keyed<T = unknown> {
 /** The key of intermediate results without one. */
 export const defaultKey = 'defaultkey'
 
-/** Adds a key to an intermediate result: `yield keyed('progress', 0.5)`. The default key is `defaultkey`. */
+/** Labels an intermediate result, as in `yield keyed('progress', 0.5)`. Unlabeled results use the key `defaultkey`. */
 export function keyed<T>(key: string | number, value: T): Keyed<T> {
   return new Keyed(String(key), value)
 }

@@ -11,15 +11,16 @@ import { toError } from '../common/thrown.js'
 const log = createDebug('telepathine:nanite')
 
 /**
- * A push, or a request without a callback, that did not run or may not have finished. It is an `error` event of the
- * peer. `code` gives the reason, `peer` the agent, and `maybeExecuted` is false if another push cannot run it twice.
+ * Emitted as an `error` event on the peer when a push, or a request without a callback, didn't run or may not have
+ * finished. `code` gives the reason, and `peer` identifies the agent. If `maybeExecuted` is `false`, you can resend the
+ * push without the risk of running it twice.
  */
 export class LostPushError extends CallError {
-  /** The route. */
+  /** The route that the push was sent to. */
   readonly type: string
-  /** The payload as it was at the time of the push. */
+  /** The payload as it was when the push was sent. */
   readonly payload: unknown
-  /** The token, as in {@link Deliverable.token}. Mapper and agent may both report a push. */
+  /** The push's {@link Deliverable.token}. The mapper and the agent may both report the same push. */
   readonly token: string
 
   /** @internal */

@@ -1,130 +1,135 @@
 import type { Queue } from '../work/index.js'
 import type { IntermediateHandler } from './mapper/job.js'
 
-/** An agent, as a mapper sees it. */
+/** A mapper's view of an agent. */
 export interface Candidate {
-  /** The name of its peer. */
+  /** The agent's identity, which is the name of its peer. */
   readonly identity: string
-  /** Its last status; see {@link AgentOptions.status_proc}. */
+  /** The agent's most recent status. See {@link AgentOptions.status_proc}. */
   readonly status: unknown
-  /** The routes that it serves: `/foo/bar`. */
+  /** The routes that the agent serves, such as `/foo/bar`. */
   readonly services: readonly string[]
-  /** Its tags. */
+  /** The agent's tags. */
   readonly tags: readonly string[]
-  /** Unix time of its last sign of life, in ms. */
+  /** When the agent was last seen, as Unix time in milliseconds. */
   readonly timestamp: number
-  /** Number of pending requests from this mapper. */
+  /** The number of pending requests from this mapper to the agent. */
   readonly outstanding: number
 }
 
-/** The names of the built-in selectors. */
+/** The name of a built-in selector. See {@link PushOptions.selector}. */
 export type SelectorName = 'least_loaded' | 'all' | 'random' | 'rr'
 
-/** Chooses any number of agents from those that serve a route. Returns them, or their identities. */
+/** A function that selects any number of the agents that serve a route, and returns them or their identities. */
 export type Selector = (
   candidates: readonly Candidate[],
   type: string,
 ) => Candidate | string | readonly (Candidate | string)[] | null | undefined
 
-/** The required tags. An empty list requires none. */
+/** The tags that an agent must have to be selected. An empty list matches every agent. */
 export interface TagsWanted {
-  /** At least one of these. */
+  /** The agent must have at least one of these tags. */
   readonly any?: readonly string[]
-  /** All of these. */
+  /** The agent must have all of these tags. */
   readonly all?: readonly string[]
 }
 
-/** Options of {@link Mapper.push}. */
+/** Options for {@link Mapper.push}. */
 export interface PushOptions {
   /**
-   * How agents are chosen. `least_loaded`, the default, prefers the lowest status, and among equals the fewest pending
-   * requests. Others are `all`, `random`, `rr` (round robin, by route), or a function.
+   * How to select agents: `least_loaded` (the default), `all`, `random`, `rr` (round-robin per route) or a custom
+   * function. `least_loaded` prefers the agent with the lowest status, and breaks ties by fewest pending requests.
    */
   selector?: SelectorName | Selector | undefined
-  /** Identity of the only agent that may serve the request. */
+  /** Restricts the request to the agent with this identity. */
   target?: string | undefined
-  /** Only agents with one of these tags can be chosen; or see {@link TagsWanted}. */
+  /** Restricts the request to agents with at least one of these tags. For more control, pass a {@link TagsWanted}. */
   tags?: readonly string[] | TagsWanted | undefined
-  /** Whether to wait for an agent if there is none, instead of failing. Default: the option of the mapper. */
+  /** Whether to wait for an agent instead of failing when none is available. Default: the mapper's setting. */
   offline_failsafe?: boolean | undefined
-  /** The same as `offline_failsafe`. */
+  /** Alias for {@link PushOptions.offline_failsafe}. */
   offlineFailsafe?: boolean | undefined
   /**
-   * Whether to send the request through the queue, so that it survives a crash of the mapper or the agent. Any agent
-   * that serves the route and uses the queue can take it. Requires a queue. Default: the option of the mapper.
+   * Whether to send the request through the queue, so that it survives if the mapper or agent crashes. Any agent that
+   * serves the route and uses the same queue can pick it up. Requires a queue. Default: the mapper's setting.
    */
   persistent?: boolean | undefined
   /**
-   * Milliseconds until agents without an answer are reported as missing; 0 or Infinity for no limit. The time includes
-   * the wait for an agent. Default 30,000, or the option of the mapper. That default does not apply to pushes.
+   * How long agents have to respond before they are reported as missing, in milliseconds. This includes any time spent
+   * waiting for an agent. Use 0 or `Infinity` for no limit. Default: 30,000 (no limit for persistent requests), or the
+   * mapper's `timeout` option if set. Pushes have no default timeout.
    */
   timeout?: number | undefined
 }
 
-/** Options of {@link Mapper.request}. */
+/** Options for {@link Mapper.request}. */
 export interface RequestOptions extends PushOptions {
-  /** Receives intermediate results: a function for all, or functions by key, with `*` for all other keys. */
+  /** A handler for all intermediate results, or an object with one handler per key, where `*` is the fallback. */
   intermediate_handler?: IntermediateHandler | Readonly<Record<string, IntermediateHandler>> | undefined
-  /** The same as `intermediate_handler`. */
+  /** Alias for {@link RequestOptions.intermediate_handler}. */
   intermediateHandler?: IntermediateHandler | Readonly<Record<string, IntermediateHandler>> | undefined
 }
 
-/** How to choose agents: a selector, or options. */
+/** Specifies how to select agents for a request: a selector name, a selector function or an options object. */
 export type How<O extends PushOptions> = SelectorName | Selector | O
 
-/** A request as an action receives it. */
+/** An incoming request, passed to an action as its second argument. */
 export interface Deliverable {
-  /** The route: `/foo/bar`. */
+  /** The request's route, such as `/foo/bar`. */
   readonly type: string
-  /** The payload given to {@link Mapper.request}. */
+  /** The payload passed to {@link Mapper.request}. */
   readonly payload: unknown
-  /** Name of the requesting peer. */
+  /** The name of the peer that sent the request. */
   readonly from: string
-  /** The token that {@link Mapper.request} returned. */
+  /** The request's token, as returned by {@link Mapper.request}. */
   readonly token: string
-  /** Deadline in unix time, ms, or undefined. */
+  /** The request's deadline as Unix time in milliseconds, or `undefined` if it has none. */
   readonly deadline: number | undefined
   /** Aborts when the result is no longer needed. */
   readonly signal: AbortSignal
 }
 
-/** Handles an exception in an action; `this` is the actor. */
+/** Handles an error thrown by an action. It is called with `this` set to the actor. */
 export type ExceptionHandler = (method: string, deliverable: Deliverable, error: unknown) => unknown
 
-/** Returns whether a request is allowed. An exception denies it. */
+/** A function that returns whether a request is allowed. If it throws, the request is denied. */
 export type Authorize = (deliverable: Deliverable) => boolean | Promise<boolean>
 
-/** Options of an {@link Agent}. */
+/** Options for {@link Agent}. */
 export interface AgentOptions {
-  /** Interval of pings, which publish the status, in seconds; above 0, up to 86,400. Default 15. */
+  /**
+   * The interval between pings, which publish the agent's status, in seconds. Must be greater than 0 and at most
+   * 86,400. Default: 15.
+   */
   ping_time?: number | undefined
-  /** The same as `ping_time`. */
+  /** Alias for {@link AgentOptions.ping_time}. */
   pingTime?: number | undefined
   /**
-   * Returns the status for each ping, or a promise of it: a number, a date, a string, or an array of those. Default:
-   * the machine's load average, as the mean over 1, 5 and 15 minutes (0 in a simulation).
+   * A function that computes the agent's status for each ping. It can return a number, a date, a string or an array of
+   * these, either directly or as a promise. Default: the mean of the machine's 1-, 5- and 15-minute load averages (0 in
+   * a simulation).
    */
   status_proc?: (() => unknown) | undefined
-  /** The same as `status_proc`. */
+  /** Alias for {@link AgentOptions.status_proc}. */
   statusProc?: (() => unknown) | undefined
-  /** Tags by which mappers can choose the agent. */
+  /** The tags that mappers can use to select this agent. */
   tags?: readonly string[] | undefined
-  /** Most concurrent requests; 1 to 1,000,000, default 256. Another 1,024 may wait at the agent. */
+  /** The maximum number of concurrent requests, from 1 to 1,000,000. The agent can queue 1,024 more. Default: 256. */
   prefetch?: number | undefined
-  /** The folder for received files, and the base of relative paths of files to send. */
+  /** The directory for received files. Relative paths of outgoing files are also resolved against it. */
   file_root?: string | undefined
-  /** The same as `file_root`. */
+  /** Alias for {@link AgentOptions.file_root}. */
   fileRoot?: string | undefined
-  /** The queue from `openQueue` to take requests from. Not needed if a dispatcher of the peer has one. */
+  /** The queue to consume, from `openQueue`. Not needed if one of the peer's dispatchers has a queue. */
   queue?: Queue | undefined
-  /** Largest file to send or receive, in bytes; 0 to 1 GiB, default 64 MiB. */
+  /** The maximum size of a sent or received file in bytes, from 0 to 1 GiB. Default: 64 MiB. */
   max_file_bytes?: number | undefined
-  /** The same as `max_file_bytes`. */
+  /** Alias for {@link AgentOptions.max_file_bytes}. */
   maxFileBytes?: number | undefined
 }
 
-/** Options of `stop`. */
+/** Options for {@link Agent.stop} and {@link Mapper.stop}. */
 export interface StopOptions {
-  /** Milliseconds after which running requests are abandoned. */
+  /** How long running requests have to finish before they are abandoned, in milliseconds. */
   grace?: number | undefined
 }

@@ -8,47 +8,50 @@ import { readSettings } from '../common/disk/settings.js'
 import { channelNameFault, controlChannel } from './names.js'
 import { patternFault } from './pattern.js'
 
-/** The rules of a channel for messages that its agents emit. The other agents of the same channel always get them. */
+/** Routing rules for messages emitted on a channel. Other agents on the same channel always receive them. */
 export interface NCChannelConfig {
   /**
-   * Other channels that receive the messages: none, or those with a match for a regular expression. A pattern reaches
-   * `control` only if it contains that word. Default false.
+   * A regular expression that selects other channels to forward messages to, or `false` for none. It matches the
+   * `control` channel only if it contains the word `control`. Default: `false`.
    */
   propagatetochannels?: false | string
-  /** Whether the servers of other machines receive the messages. Never allowed for `control`. Default false. */
+  /** Whether to forward messages to servers on other machines. Not allowed for `control`. Default: `false`. */
   propagatetonet?: boolean
-  /** Whether the messages are printed. Default false. */
+  /** Whether to print the channel's messages. Default: `false`. */
   dumptoconsole?: boolean
 }
 
-/** Configuration of an {@link NCServer}. Only `channels` is required. */
+/** The configuration for an {@link NCServer}. Only `channels` is required. */
 export interface NCConfig {
-  /** The rules of each channel, by name. Must include `control`. */
+  /** The routing rules for each channel, keyed by channel name. Must include `control`. */
   channels: Readonly<Record<string, NCChannelConfig>>
-  /** Whether to connect to servers of other machines. Default true. */
+  /** Whether to connect to servers on other machines. Default: `true`. */
   connecttonet?: boolean
-  /** IPv4 multicast group for discovery. Default `224.0.0.0`. */
+  /** The IPv4 multicast group used to discover other servers. Default: `224.0.0.0`. */
   addr?: string
-  /** UDP port of the multicast group. A file or a JavaScript program can give a string of digits. Default 4454. */
+  /** The multicast group's UDP port. Config files and JavaScript code can also use a numeric string. Default: 4454. */
   port?: number
-  /** Servers to join through, each `host:port`, in addition to those found by multicast. Default none. */
+  /** The `host:port` addresses of servers to join, in addition to those discovered by multicast. Default: none. */
   seeds?: readonly string[]
   /**
-   * The address that other servers dial, `host:port`. Port 0 chooses a free one. Default: the first address of this
-   * machine in a network, and port 0.
+   * The `host:port` address that other servers connect to. Port 0 selects a free port. Default: this machine's first
+   * non-loopback IPv4 address, with port 0.
    */
   listen?: string
-  /** Name of the cluster. Servers of different clusters never connect. Default `netcluster`. */
+  /** The cluster's name. Servers in different clusters never connect to each other. Default: `netcluster`. */
   cluster?: string
-  /** Pre-shared key, or a list: the first encrypts, all decrypt. Default none: every server in reach can connect. */
+  /**
+   * A pre-shared network key, or a list of keys. The first key is used for encryption, and all of them for decryption.
+   * Without a key, any server that can reach this one can connect. Default: none.
+   */
   network?: string | readonly string[]
-  /** Whether messages from the network are printed. Default true. */
+  /** Whether to print messages received from the network. Default: `true`. */
   dumpnet?: boolean
-  /** Whether requests on `control` are answered. Default true. */
+  /** Whether to respond to requests on the `control` channel. Default: `true`. */
   startcontrol?: boolean
   /**
-   * Folder of the sockets. Default: `netcluster` in `$XDG_RUNTIME_DIR`, or else `netcluster-<uid>` in the system's
-   * folder for temporary files.
+   * The directory for the server's sockets. Default: `netcluster` in `$XDG_RUNTIME_DIR`, falling back to
+   * `netcluster-<uid>` in the system's temporary directory.
    */
   socketdir?: string
 }
@@ -77,10 +80,12 @@ export const defaultConfig: NCConfig = {
 }
 
 /**
- * Reads a configuration from a JSON file, which may have comments and trailing commas. The content is checked when a
- * server starts with it.
- * @throws TelepathineError `ERR_OPTION` with file, line and column
- * @throws the system's errors for the file
+ * Reads a server configuration from a JSON file, which can contain comments and trailing commas. The settings aren't
+ * validated until you start a server with them.
+ *
+ * @throws Rejects with a `TelepathineError`: `ERR_OPTION` if the file can't be parsed. The message includes the
+ *   filename, line and column.
+ * @throws Rejects with a system error if the file can't be read.
  */
 export async function readConfig(path: string): Promise<NCConfig> {
   return (await readSettings(path)) as NCConfig

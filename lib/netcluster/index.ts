@@ -1,5 +1,5 @@
 /**
- * Channels between the processes of a machine, with routes to other channels and other machines.
+ * Message channels between processes on one machine, with forwarding to other channels and machines.
  *
  * @packageDocumentation
  */

@@ -2,15 +2,15 @@ import { TelepathineError } from '../common/errors.js'
 import { decodeValue } from '../common/codec/values.js'
 import { eventBytesMax } from './names.js'
 
-/** A message as listeners receive it. */
+/** A message, as passed to {@link NCAgent} listeners. */
 export interface NCPacket<T = unknown> {
-  /** The channel on which it was emitted. */
+  /** The channel that the message was emitted on. */
   readonly channel: string
-  /** The third argument of `emit`. Has no influence on routing. */
+  /** The `broadcast` argument passed to {@link NCAgent.emit}. It doesn't affect routing. */
   readonly broadcast: boolean
-  /** The name of the event. */
+  /** The event name. */
   readonly event: string
-  /** The data of the event. */
+  /** The event's payload. */
   readonly data: T
 }
 

@@ -1,5 +1,5 @@
 /**
- * Pub/sub with channels as in Redis, on the events of a peer.
+ * Redis-style publish/subscribe channels, built on a peer's events.
  *
  * @packageDocumentation
  */

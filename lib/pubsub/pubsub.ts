@@ -8,37 +8,41 @@ import type { Telepathine } from '../telepathine.js'
 import { watchGaps } from './gaps.js'
 import { SendWaits } from './send-waits.js'
 
-/** Channels for all processes of a cluster. A channel is the event of the same name. */
+/** Cluster-wide publish/subscribe. Each channel corresponds to the peer event with the same name. */
 export interface PubSub {
   /**
-   * Calls a listener for each message of a channel, also for those of this process. The channel is plain text, without
-   * wildcards. If the listener throws or rejects, the peer emits `error`.
+   * Calls `listener` for each message on a channel, including messages published by this process. The channel name is
+   * matched literally, without wildcards. If the listener throws or rejects, the peer emits an `error` event.
    *
-   * @returns a function that unsubscribes
-   * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`
+   * @returns A function that unsubscribes the listener.
+   * @throws A `TelepathineError` with code `ERR_KEY` if the channel name is invalid, or `ERR_OPTION` if the listener
+   *   isn't a function.
    */
   subscribe<T = unknown>(channel: string, listener: (message: T, channel: string) => unknown): (() => void) & Disposable
   /**
-   * Sends a copy of a message to the subscribers in all present processes, this one included. Resolves when the system
-   * has taken the message, or after 5 seconds with a warning. That is no acknowledgement.
+   * Publishes a copy of `message` to subscribers in all processes currently in the cluster, including this one.
    *
-   * @throws TelepathineError by rejection, as {@link Telepathine.say}. No subscriber gets the message then.
+   * Resolves once the message has been handed to the operating system, or after 5 seconds with a warning. This doesn't
+   * confirm that subscribers received it.
+   *
+   * @throws Rejects with a `TelepathineError` in the same cases where {@link Telepathine.say} throws. No subscriber
+   *   receives the message.
    */
   publish(channel: string, message?: unknown): Promise<void>
   /**
-   * Calls a listener when this process may have missed messages, so that a cache can clear itself. The call can come
-   * late, and also when nothing was missed.
+   * Calls `listener` when this process may have missed messages, for example so that you can clear a cache. The
+   * notification can be delayed, and false positives are possible.
    *
-   * @returns a function that removes the listener
-   * @throws TelepathineError `ERR_OPTION`
+   * @returns A function that removes the listener.
+   * @throws A `TelepathineError` with code `ERR_OPTION` if the listener isn't a function.
    */
   onGap(listener: () => unknown): (() => void) & Disposable
 }
 
 /**
- * Returns the channels of a peer. Every call with the same peer returns the same object.
+ * Returns the publish/subscribe interface for a peer. Repeated calls with the same peer return the same object.
  *
- * @throws TelepathineError `ERR_OPTION` if `peer` is not a Telepathine
+ * @throws A `TelepathineError` with code `ERR_OPTION` if `peer` isn't a `Telepathine` instance.
  */
 export function pubsub(peer: Telepathine): PubSub {
   const port = portOf(peer)

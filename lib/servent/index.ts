@@ -1,5 +1,5 @@
 /**
- * Work for all nodes at once, as in partition.io: a servent connects to any other, and has jobs done by every one.
+ * A partition.io-style API. Connect a servent (a node) to any other, and run jobs on all nodes concurrently.
  *
  * @packageDocumentation
  */

@@ -7,18 +7,19 @@ import { warnUnheard } from '../common/warnings.js'
 import { emitSafely } from './safely.js'
 import { uid } from './uid.js'
 
-/** The events of a {@link Job}. */
+/** The events emitted by a {@link Job}. */
 export interface JobEvents<T = unknown> {
-  /** The job was run. */
+  /** Emitted when {@link Job.run} is called. */
   start: []
-  /** A node returned data: once for each node. */
+  /** Emitted once for each node that returns data. */
   data: [data: T]
   /**
-   * A worker failed, or the parameters cannot be sent. The error has the worker's name, message, code and `data`, and
-   * the `peer` where it ran. Without a listener it is printed as a process warning.
+   * Emitted when a worker fails or the parameters can't be sent. A worker's error keeps its `name`, `message`, `code`
+   * and `data`, and its `peer` property identifies where the worker ran. If there is no listener, a process warning is
+   * printed instead.
    */
   error: [error: Error]
-  /** The job is over. Emitted exactly once. */
+  /** Emitted exactly once, when the job finishes. */
   end: []
 }
 
@@ -32,9 +33,9 @@ export interface JobParts {
   failed(error: unknown): void
 }
 
-/** A task that runs at all nodes, including this one. Created by {@link Worker.distribute}. */
+/** A task that runs on all nodes, including this one. Create one with {@link Worker.distribute}. */
 export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends EventEmitter<JobEvents<T>> {
-  /** Unique: 24 hexadecimal digits in upper case. */
+  /** The job's unique ID, made up of 24 uppercase hexadecimal digits. */
   readonly id: string = uid()
   readonly #parts: JobParts
   #ttlMs = Infinity
@@ -47,16 +48,17 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
     this.#parts = parts
   }
 
-  /** The nodes that did not answer, each with an error code that says why. Complete at the event `end`. */
+  /** The nodes that didn't respond, each with an error code. The list is complete once `end` is emitted. */
   get missing(): readonly Missing[] {
     return this.#missing
   }
 
   /**
-   * Sets the time limit, in milliseconds from {@link Job.run}. At the limit the job ends with the data received so far.
-   * With 0 or Infinity, the default, it ends when each node has answered or is known to be dead.
+   * Sets the job's timeout in milliseconds, measured from the call to {@link Job.run}. When it expires, the job
+   * finishes with the data received so far. With 0 or `Infinity` (the default), the job finishes once every node has
+   * responded or been declared dead.
    *
-   * @throws TelepathineError `ERR_OPTION` for an invalid duration, and after `run`
+   * @throws A `TelepathineError` with code `ERR_OPTION` if the duration is invalid or `run` has already been called.
    */
   setTTL(ms: number): this {
     tolerateDuration('ms', ms)
@@ -66,11 +68,12 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
   }
 
   /**
-   * Runs the job with these parameters at all nodes known now. Right after `listen` or `connect` it waits up to 2 s
-   * for the servent to join them. Later changes to the parameters have no effect. All events except `start` are emitted
-   * later, so listeners can still be added after this call.
+   * Runs the job on all currently known nodes. If called right after `listen` or `connect`, it first waits up to 2 s
+   * for the servent to join the cluster. Modifying `params` after this call has no effect.
    *
-   * @throws TelepathineError `ERR_OPTION` on a second call
+   * All events except `start` are emitted asynchronously, so you can still add listeners after calling this method.
+   *
+   * @throws A `TelepathineError` with code `ERR_OPTION` if called more than once.
    */
   run(...params: A): this {
     this.#checkNotRun('run')
@@ -80,7 +83,7 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
     return this
   }
 
-  /** `[Job: 68E6…]` */
+  /** Returns a string that includes the job's ID, such as `[Job: 68E6…]`. */
   override toString(): string {
     return `[Job: ${this.id}]`
   }

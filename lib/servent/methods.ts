@@ -1,6 +1,6 @@
 import { refuse } from '../common/arguments.js'
 
-/** Methods ({@link Method}) and nested tables of methods, by name. Other values are ignored. */
+/** An object that maps names to {@link Method} functions or nested method tables. Other values are ignored. */
 export interface MethodTable {
   readonly [name: string]: unknown
 }
@@ -8,13 +8,13 @@ export interface MethodTable {
 /** Error codes of invocations, as in partition.io: those of JSON-RPC without the minus sign. */
 export const methodCodes = { invalidRequest: 32600, notFound: 32601, invalidParams: 32602, internal: 32603 } as const
 
-/** A method answered with an error, or does not exist (code 32601, `Method not found.`). */
+/** Indicates that a remote method responded with an error, or doesn't exist (code 32601, `Method not found.`). */
 export class MethodError extends Error {
-  /** The code given to {@link Reply.error}, the code of the exception, or one of 32600 to 32603. */
+  /** The code passed to {@link Reply.error}, the thrown error's code, or a built-in code from 32600 to 32603. */
   readonly code: string | number
-  /** The invoked method. */
+  /** The name of the method that was invoked. */
   readonly method: string
-  /** Its parameters. */
+  /** The parameters that the method was invoked with. */
   readonly params: readonly unknown[]
 
   constructor(

@@ -3,10 +3,10 @@ import { EventEmitter } from 'node:events'
 import { methodCodes, Methods, type MethodTable } from './methods.js'
 import { snapshot } from './snapshot.js'
 
-/** A method that other servents can invoke. It answers through `this`: `this.set('key', value).send()`. */
+/** A method that other servents can invoke. It responds through `this`, as in `this.set('key', value).send()`. */
 export type Method = (this: Reply, ...params: never[]) => unknown
 
-/** Receives the result or error of an invocation, once. `id` identifies the invocation. */
+/** Called once with a remote method's error or result. `id` identifies the invocation. */
 export type InvokeCallback<R = Record<string, unknown>> = (
   error: Error | null,
   result: R | undefined,
@@ -29,20 +29,22 @@ export interface PeerParts {
 }
 
 /**
- * Another servent; see {@link Servent.peers}. Events emitted on it are sent to that servent.
+ * Represents a remote servent, as listed in {@link Servent.peers}. Events that you emit on it are sent to that servent.
  *
- * Locally it emits `end` when the servent has left, died or was removed. It emits `error` with an
- * {@link UndeliveredError} when events for it may be lost, also after `end`. Without a listener, the error is emitted
- * by the local servent.
+ * It also emits two local events:
+ *
+ * - `end`, when the remote servent leaves, dies or is removed.
+ * - `error`, with an {@link UndeliveredError}, when events sent to that servent may have been lost. This can happen
+ *   even after `end`. If there is no listener, the local servent emits the error instead.
  */
 export class Peer extends EventEmitter {
-  /** The {@link Servent.id} of that servent. Changes with each of its starts. */
+  /** The remote servent's {@link Servent.id}, which changes each time it starts. */
   readonly id: string
-  /** Its name in the cluster: `127.0.0.1:8888`. */
+  /** The remote servent's name in the cluster, such as `127.0.0.1:8888`. */
   readonly name: string
-  /** The host on which it listens. */
+  /** The host that the remote servent listens on. */
   readonly host: string
-  /** The port on which it listens. */
+  /** The port that the remote servent listens on. */
   readonly port: number
   /** @internal Methods exposed to this peer alone. */
   readonly methods = new Methods<Method>()
@@ -59,12 +61,12 @@ export class Peer extends EventEmitter {
   }
 
   /**
-   * Emits an event on that servent: `servent.on(event, (peer, ...args) => …)`, with this servent as `peer`. Events
-   * arrive in order, each at most once. Local listeners are not called.
+   * Sends an event to the remote servent, which receives it with `servent.on(event, (peer, ...args) => …)`, where
+   * `peer` is the sender. Events are delivered in order and at most once. Local listeners aren't called.
    *
-   * @returns false if the event is not sent, because the peer is gone or its queue is full
-   * @throws TelepathineError `ERR_KEY` for an empty name or one of {@link ServentEvents}, `ERR_VALUE` and
-   * `ERR_TOO_LARGE` for arguments that cannot be sent
+   * @returns `false` if the event wasn't sent because the peer is gone or its queue is full.
+   * @throws A `TelepathineError` with code `ERR_KEY` if the name is empty or reserved by {@link ServentEvents}, or
+   *   `ERR_VALUE` or `ERR_TOO_LARGE` if the arguments can't be sent.
    */
   override emit(event: string | symbol, ...args: unknown[]): boolean {
     if (event === 'newListener' || event === 'removeListener') return super.emit(event, ...args)
@@ -72,12 +74,12 @@ export class Peer extends EventEmitter {
   }
 
   /**
-   * Invokes a method that the servent has exposed; the method `list` returns all names. With a callback, it is called
-   * once with `(error, result, id)`, and the promise does not reject.
+   * Invokes a method exposed by the remote servent. Invoke `list` to get the names of all available methods.
    *
-   * Errors are a {@link MethodError}, with code 32601 for an unknown method, or a `CallError`: `ERR_PEER_LOST` or
-   * `ERR_NO_WORKER` if the servent is gone, `ERR_TIMEOUT` after 30 s without an answer, and `ERR_VALUE` for parameters
-   * that cannot be sent.
+   * @param callback Called once with `(error, result, id)`. If you pass a callback, the promise never rejects.
+   * @throws Rejects with a {@link MethodError} if the method fails or doesn't exist (code 32601).
+   * @throws Rejects with a `CallError`: `ERR_PEER_LOST` or `ERR_NO_WORKER` if the servent is gone, `ERR_TIMEOUT` if
+   *   there is no response within 30 s, or `ERR_VALUE` if the parameters can't be sent.
    */
   invoke<R = Record<string, unknown>>(
     method: string,
@@ -88,16 +90,16 @@ export class Peer extends EventEmitter {
   }
 
   /**
-   * Exposes a method or a table of methods to this peer alone; see {@link Servent.expose}.
+   * Exposes a method or a table of methods to this peer only. See {@link Servent.expose}.
    *
-   * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`
+   * @throws A `TelepathineError` with code `ERR_KEY` or `ERR_OPTION`.
    */
   expose(name: string, what: Method | (MethodTable & ThisType<Reply>)): this {
     this.methods.expose(name, what)
     return this
   }
 
-  /** The same as {@link Servent.removePeer}. */
+  /** Removes this peer from the local servent. Equivalent to {@link Servent.removePeer}. */
   destroy(): void {
     this.#parts.remove(this)
   }
@@ -114,15 +116,15 @@ export interface ReplyParts {
   reject(error: Error): void
 }
 
-/** The `this` of an invoked method, through which it answers. */
+/** Builds and sends the response to an invocation. It is available as `this` inside an exposed method. */
 export class Reply {
-  /** Identifies the invocation. The caller's callback receives it, too. */
+  /** The invocation's ID, which is also passed to the caller's callback. */
   readonly id: string
-  /** The name of the method. */
+  /** The name of the method that was invoked. */
   readonly method: string
-  /** Its parameters. */
+  /** The parameters that the method was invoked with. */
   readonly params: readonly unknown[]
-  /** The caller; undefined if it is not discovered yet. */
+  /** The calling peer, or `undefined` if it hasn't been discovered yet. */
   readonly peer: Peer | undefined
   readonly #parts: ReplyParts
   readonly #result = new Map<string, unknown>()
@@ -137,26 +139,26 @@ export class Reply {
     this.#parts = parts
   }
 
-  /** Sets a key of the result. */
+  /** Sets a property on the result object. */
   set(key: string, value: unknown): this {
     this.#result.set(key, value)
     return this
   }
 
-  /** The same as {@link Reply.set}. */
+  /** Alias for {@link Reply.set}. */
   add(key: string, value: unknown): this {
     return this.set(key, value)
   }
 
-  /** Returns a key of the result. */
+  /** Returns the value of a property on the result object. */
   get(key: string): unknown {
     return this.#result.get(key)
   }
 
   /**
-   * Sends the result: an object with all keys that were set.
+   * Sends the result, an object with all the properties that have been set. Pass `key` and `value` to set one more.
    *
-   * @throws Error if the answer was sent already
+   * @throws An `Error` if a response has already been sent.
    */
   send(key?: string, value?: unknown): this {
     if (key !== undefined) this.set(key, value)
@@ -165,15 +167,15 @@ export class Reply {
     return this
   }
 
-  /** The same as {@link Reply.send}. */
+  /** Alias for {@link Reply.send}. */
   end(key?: string, value?: unknown): this {
     return this.send(key, value)
   }
 
   /**
-   * Sends an error instead of a result.
+   * Responds with an error instead of a result.
    *
-   * @throws Error if the answer was sent already
+   * @throws An `Error` if a response has already been sent.
    */
   error(message: string, code: string | number = 1_000): this {
     this.#markSent()
@@ -181,7 +183,7 @@ export class Reply {
     return this
   }
 
-  /** Invokes a method of all peers of this servent; see {@link Servent.broadcastInvoke}. */
+  /** Invokes a method on all of this servent's peers. See {@link Servent.broadcastInvoke}. */
   broadcast(method: string, params: readonly unknown[] = [], callback?: InvokeCallback): this {
     this.#parts.broadcast(method, params, callback)
     return this

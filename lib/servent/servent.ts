@@ -29,22 +29,22 @@ import { givenOptions } from '../common/options.js'
 const log = createDebug('telepathine:servent')
 
 /**
- * A node of a distributed system without a master, with the interface of partition.io. It connects to any other node,
- * and thereby to all, and runs jobs at every one of them. Underneath is a {@link Telepathine}.
+ * A node in a leaderless cluster, with the partition.io API. Connect it to any one node, and it connects to the rest
+ * and can run jobs on all of them. It is built on a {@link Telepathine} peer.
  *
  * ```ts
  * const servent = new Servent()
  * const worker = servent.createWorker('random', (max: number, callback: WorkerCallback<number>) => {
  *   callback(null, Math.floor(Math.random() * max))
  * })
- * servent.listen(8888) // elsewhere: .listen(0).connect(8888)
+ * servent.listen(8888) // On other nodes: servent.listen(0).connect(8888)
  * worker.distribute((job) => job.on('data', console.log).run(1000))
  * ```
  *
- * Exceptions in user code are emitted as `error`, and affect nothing else.
+ * Errors thrown by your code are emitted as `error` events and have no other effect.
  */
 export class Servent extends EventEmitter {
-  /** Unique: 24 hexadecimal digits in upper case. */
+  /** The servent's unique ID, made up of 24 uppercase hexadecimal digits. */
   readonly id: string = uid()
   readonly #options: TelepathineOptions
   readonly #givenPeer: Telepathine | undefined
@@ -59,7 +59,12 @@ export class Servent extends EventEmitter {
   #starting: Promise<void> | undefined
   #closing: Promise<void> = Promise.resolve()
 
-  /** @throws TelepathineError `ERR_OPTION`, `ERR_ADDRESS` for the same options as {@link Telepathine} */
+  /**
+   * Creates a servent. Call {@link Servent.listen} or {@link Servent.connect} to start it.
+   *
+   * @throws A `TelepathineError` with code `ERR_OPTION` or `ERR_ADDRESS` if an option is invalid, as with
+   *   {@link Telepathine}.
+   */
   constructor({ peer, ...rest }: ServentOptions = {}) {
     super()
     const options = givenOptions(rest)
@@ -73,28 +78,37 @@ export class Servent extends EventEmitter {
     this.#meshHandlers = this.#createMeshHandlers()
   }
 
-  /** Whether the port is bound. */
+  /** Whether the servent is listening on its port. */
   get listening(): boolean {
     return this.#isListening
   }
 
-  /** The other servents that are alive, by id. */
+  /** The other live servents, keyed by ID. */
   get peers(): Readonly<Record<string, Peer>> {
     return Object.fromEntries((this.#mesh?.peers ?? []).map((peer) => [peer.id, peer]))
   }
 
   /**
-   * Binds a port for both TCP and UDP; 0, the default, chooses a free one. Then emits `listening`, or `error` if that
-   * fails. After an error `listen` may be called again.
+   * Starts listening on a port for both TCP and UDP. Emits `listening` on success. On failure, it emits `error`, and
+   * you can call `listen` again.
    *
-   * @param port a number or a string of digits
-   * @param host the address that others dial. Default: the option `address`, otherwise `127.0.0.1`, which cannot be
-   * reached from the network
-   * @param callback called when the servent listens
-   * @throws TelepathineError `ERR_BUSY` if it listens or binds already; `ERR_PORT`, `ERR_ADDRESS`
+   * @param port A number or numeric string. The default, 0, selects a free port.
+   * @param host The address that other servents connect to. Default: the `address` option if set, or `127.0.0.1`, which
+   *   isn't reachable from other machines.
+   * @param callback Called once the servent is listening.
+   * @throws A `TelepathineError` with code `ERR_BUSY` if the servent is already listening or binding, `ERR_PORT` or
+   *   `ERR_ADDRESS`.
    */
   listen(port?: number | string, host?: string, callback?: () => unknown): this
-  /** As above. */
+  /**
+   * Starts listening on a port for both TCP and UDP. Emits `listening` on success. On failure, it emits `error`, and
+   * you can call `listen` again.
+   *
+   * @param port A number or numeric string. The default, 0, selects a free port.
+   * @param callback Called once the servent is listening.
+   * @throws A `TelepathineError` with code `ERR_BUSY` if the servent is already listening or binding, `ERR_PORT` or
+   *   `ERR_ADDRESS`.
+   */
   listen(port?: number | string, callback?: () => unknown): this
   listen(port: number | string = 0, host?: string | (() => unknown), callback?: () => unknown): this {
     if (typeof host === 'function') return this.listen(port, undefined, host)
@@ -111,11 +125,12 @@ export class Servent extends EventEmitter {
   }
 
   /**
-   * Connects to another servent, and directly to all others that it knows. Retries until it answers, while this servent
-   * listens. If `listen` is not called in the same turn of the event loop, a free port is bound.
+   * Connects to another servent, and then directly to every servent that it knows. As long as this servent is
+   * listening, it retries until the other responds. If you don't call `listen` in the same event loop iteration, the
+   * servent listens on a free port.
    *
-   * @param host default: `127.0.0.1`
-   * @throws TelepathineError `ERR_ADDRESS`
+   * @param host The other servent's host. Default: `127.0.0.1`.
+   * @throws A `TelepathineError` with code `ERR_ADDRESS`.
    */
   connect(port: number | string, host = '127.0.0.1'): this {
     this.addPeer(host.includes(':') ? `[${host.replace(/^\[|\]$/g, '')}]:${port}` : `${host}:${port}`)
@@ -123,10 +138,10 @@ export class Servent extends EventEmitter {
   }
 
   /**
-   * Connects to an address such as `10.0.0.1:8888`; see {@link Servent.connect}. Returns false if it is connected
-   * already, or the address is its own.
+   * Connects to the servent at an address such as `10.0.0.1:8888`. See {@link Servent.connect}.
    *
-   * @throws TelepathineError `ERR_ADDRESS`
+   * @returns `false` if this servent is already connected to that address, or if it is this servent's own address.
+   * @throws A `TelepathineError` with code `ERR_ADDRESS`.
    */
   addPeer(address: string): boolean {
     const seed = parseSeed(address)
@@ -141,8 +156,9 @@ export class Servent extends EventEmitter {
   }
 
   /**
-   * Ignores a peer: no jobs, events or calls in either direction, until it restarts or is connected again. Returns
-   * false if no peer has this id.
+   * Stops exchanging jobs, events and calls with a peer, in both directions, until it restarts or is connected again.
+   *
+   * @returns `false` if there is no peer with the given ID.
    */
   removePeer(id: string): boolean {
     const peer = this.#mesh?.peers.find((each) => each.id === id)
@@ -151,7 +167,7 @@ export class Servent extends EventEmitter {
     return true
   }
 
-  /** The address on which it listens; null if it does not. */
+  /** Returns the address that the servent is listening on, or `null` if it isn't listening. */
   address(): ServentAddress | null {
     if (!this.#isListening || this.#mesh === undefined) return null
     const { host, port } = parseAddress(this.#mesh.telepathine.name)
@@ -159,9 +175,11 @@ export class Servent extends EventEmitter {
   }
 
   /**
-   * Waits up to 10 s until the peers have the events emitted so far, and reports the rest as `error`. Then it leaves
-   * the others and closes everything. Running jobs end with the data received so far. Emits `close`, calls `callback`,
-   * and resolves. `listen` may be called again afterwards.
+   * Leaves the cluster and releases all resources. It first waits up to 10 s for pending events to reach their peers,
+   * and reports any that don't in an `error` event. Running jobs finish with the data received so far.
+   *
+   * Once closed, the servent emits `close`, calls `callback` and resolves the promise. You can then call `listen`
+   * again.
    */
   close(callback?: () => unknown): Promise<void> {
     this.#starting = undefined
@@ -170,21 +188,22 @@ export class Servent extends EventEmitter {
     return this.#closing
   }
 
-  /** The same as {@link Servent.close}. */
+  /** Alias for {@link Servent.close}. */
   destroy(): Promise<void> {
     return this.close()
   }
 
-  /** The same as {@link Servent.close}, for `await using`. */
+  /** Calls {@link Servent.close}, to support `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close()
   }
 
   /**
-   * Emits an event on all peers: `servent.on(event, (peer, ...args) => …)`. Returns their number. Arguments are encoded
-   * at once, so later changes to them have no effect.
+   * Sends an event to all peers, which receive it with `servent.on(event, (peer, ...args) => …)`. The arguments are
+   * serialized immediately, so modifying them afterward has no effect.
    *
-   * @throws TelepathineError as {@link Peer.emit}
+   * @returns The number of peers that the event was sent to.
+   * @throws A `TelepathineError` in the same cases as {@link Peer.emit}.
    */
   broadcast(event: string, ...args: unknown[]): number {
     const bytes = encodeEvent(event, args)
@@ -194,17 +213,17 @@ export class Servent extends EventEmitter {
   }
 
   /**
-   * Creates a worker. Its function runs here whenever any node runs a job of this name; it receives the job's
-   * parameters and a callback for the outcome. A function that declares no callback returns its data instead, or a
-   * promise. Without a function, this node distributes jobs to the others only.
+   * Creates a worker that runs `work` on this node whenever any node runs a job with the given name. `work` receives
+   * the job's parameters, followed by an error-first callback. If it doesn't declare the callback, it should return its
+   * data or a promise instead. If you omit `work`, this node only distributes jobs to other nodes.
    *
-   * @throws TelepathineError `ERR_KEY` for an invalid name, `ERR_OPTION` for an invalid function, `ERR_BUSY` if this
-   * node has a worker of this name already
+   * @throws A `TelepathineError` with code `ERR_KEY` if the name is invalid, `ERR_OPTION` if the function is invalid,
+   *   or `ERR_BUSY` if this node already has a worker with that name.
    */
   createWorker<A extends readonly unknown[] = [], T = unknown>(name: string, work: WorkerFunction<A, T>): Worker<A, T>
-  /** Creates a worker whose function returns its data, or a promise of them. */
+  /** Creates a worker whose function returns its data or a promise, instead of using a callback. */
   createWorker<A extends readonly unknown[], T>(name: string, work: (...params: A) => T | PromiseLike<T>): Worker<A, T>
-  /** Creates a worker that only distributes jobs. */
+  /** Creates a worker that distributes jobs to other nodes, but doesn't run them locally. */
   createWorker<A extends readonly unknown[] = unknown[], T = unknown>(name: string): Worker<A, T>
   createWorker<A extends readonly unknown[], T>(name: string, work?: WorkerFunction<A, T>): Worker<A, T> {
     const worker = new Worker<A, T>(name, work, {
@@ -220,35 +239,35 @@ export class Servent extends EventEmitter {
   }
 
   /**
-   * Exposes a method, or a table of methods, to all peers: `expose('os', { cpus() { … } })` creates `os.cpus`. A method
-   * answers through its `this`: `this.set('key', value).send()` or `this.error(message, code)`. An exception is sent as
-   * an error.
+   * Exposes a method or a table of methods to all peers. For example, `expose('os', { cpus() { … } })` exposes
+   * `os.cpus`. A method responds by calling `this.set('key', value).send()` or `this.error(message, code)`. If it
+   * throws, the error is sent to the caller.
    *
-   * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`
+   * @throws A `TelepathineError` with code `ERR_KEY` or `ERR_OPTION`.
    */
   expose(name: string, what: Method | (MethodTable & ThisType<Reply>)): this {
     this.#methods.expose(name, what)
     return this
   }
 
-  /** Invokes a method of all peers. Returns their number; `callback` is called once for each. */
+  /** Invokes a method on all peers, and calls `callback` once per peer. Returns the number of peers. */
   broadcastInvoke(method: string, params: readonly unknown[] = [], callback: InvokeCallback = () => undefined): number {
     const peers = this.#mesh?.peers ?? []
     for (const peer of peers) void peer.invoke(method, params, callback)
     return peers.length
   }
 
-  /** Adds a listener. */
+  /** Adds a listener for one of the built-in {@link ServentEvents}. */
   override on<E extends keyof ServentEvents>(event: E, listener: (...values: ServentEvents[E]) => unknown): this
-  /** Adds a listener for an event from other servents. */
+  /** Adds a listener for an event sent by other servents. */
   override on(event: string | symbol, listener: (peer: Peer, ...args: never[]) => unknown): this
   override on(event: string | symbol, listener: (...values: never[]) => unknown): this {
     return super.on(event, listener as (...values: unknown[]) => void)
   }
 
-  /** Adds a listener that is called once. */
+  /** Adds a one-time listener for one of the built-in {@link ServentEvents}. */
   override once<E extends keyof ServentEvents>(event: E, listener: (...values: ServentEvents[E]) => unknown): this
-  /** Adds a listener that is called once, for an event from other servents. */
+  /** Adds a one-time listener for an event sent by other servents. */
   override once(event: string | symbol, listener: (peer: Peer, ...args: never[]) => unknown): this
   override once(event: string | symbol, listener: (...values: never[]) => unknown): this {
     return super.once(event, listener as (...values: unknown[]) => void)

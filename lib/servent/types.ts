@@ -2,54 +2,55 @@ import type { TelepathineOptions } from '../peer/options.js'
 import type { Telepathine } from '../telepathine.js'
 import type { Peer } from './peer.js'
 
-/** Options of a {@link Servent}: those of a {@link Telepathine}, or an existing one as `peer`. */
+/** Options for {@link Servent}. Pass either {@link Telepathine} options or an existing peer as `peer`. */
 export interface ServentOptions extends TelepathineOptions {
   /**
-   * An existing peer to use, with its shared state and services. {@link Servent.listen} starts it, and
-   * {@link Servent.close} does not stop it. Excludes all other options.
+   * An existing peer to use, along with its shared state and services. {@link Servent.listen} starts it, but
+   * {@link Servent.close} doesn't stop it. Can't be combined with any other option.
    */
   peer?: Telepathine | undefined
 }
 
-/** The address on which a servent listens. */
+/** The address that a servent is listening on, as returned by {@link Servent.address}. */
 export interface ServentAddress {
-  /** The host that other servents dial. */
+  /** The host that other servents connect to. */
   readonly address: string
-  /** `IPv4` or `IPv6`. A host name counts as `IPv4`. */
+  /** The address family. Hostnames are reported as `IPv4`. */
   readonly family: 'IPv4' | 'IPv6'
-  /** For both TCP and UDP. */
+  /** The port number, which is used for both TCP and UDP. */
   readonly port: number
 }
 
-/** Reports events that may not have reached a peer. They are not sent again. */
+/** An error that lists events that may not have reached a peer. They aren't resent. */
 export interface UndeliveredError extends Error {
-  /** Why: `ERR_OVERLOAD`, `ERR_PEER_LOST`, `ERR_TIMEOUT`, or another code of a call. */
+  /** Why delivery failed: `ERR_OVERLOAD`, `ERR_PEER_LOST`, `ERR_TIMEOUT` or another call error code. */
   readonly code: string
-  /** The name of the peer. */
+  /** The name of the peer that the events were sent to. */
   readonly peer: string
-  /** The events in their order. */
+  /** The affected events, in the order they were emitted. */
   readonly undelivered: readonly {
-    /** The name of the event. */
+    /** The event name. */
     readonly event: string
-    /** Its arguments, as they were when it was emitted. */
+    /** The event's arguments, as they were when it was emitted. */
     readonly args: readonly unknown[]
   }[]
 }
 
 /**
- * The events that a {@link Servent} emits itself. Events from other servents ({@link Peer.emit},
- * {@link Servent.broadcast}) have other names, and call listeners with `(peer, ...args)`.
+ * The built-in events emitted by a {@link Servent}. Events that other servents send with {@link Peer.emit} or
+ * {@link Servent.broadcast} must use different names, and their listeners receive `(peer, ...args)`.
  */
 export interface ServentEvents {
-  /** The servent is bound and takes part in jobs. */
+  /** Emitted when the servent has bound its port and is ready to take part in jobs. */
   listening: []
-  /** Another servent was discovered, or is back. */
+  /** Emitted when another servent is discovered or rejoins. */
   peer: [peer: Peer]
-  /** The servent is closed. */
+  /** Emitted when the servent has closed. */
   close: []
   /**
-   * The port could not be bound (such as `EADDRINUSE`; `listen` may be called again), a listener or callback threw an
-   * exception, or events were lost ({@link UndeliveredError}). Without a listener it is printed as a process warning.
+   * Emitted when the port can't be bound, a listener or callback throws, or events are lost (see
+   * {@link UndeliveredError}). After a bind error such as `EADDRINUSE`, you can call `listen` again. If there is no
+   * `error` listener, a process warning is printed instead.
    */
   error: [error: Error]
 }

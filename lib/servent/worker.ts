@@ -8,10 +8,10 @@ import { Job, type Outcome } from './job.js'
 import { attempt } from './safely.js'
 import { localSnapshot } from './snapshot.js'
 
-/** Receives the outcome of a worker's function, once: an error, or none and the data. */
+/** The error-first callback passed to a worker function. Call it once, with either an error or `null` and the data. */
 export type WorkerCallback<T = unknown> = (error?: unknown, data?: T) => void
 
-/** The function of a worker. Receives the job's parameters and a callback; `this` is the worker. */
+/** A function that handles a job. It receives the job's parameters and a callback, with `this` set to the worker. */
 export type WorkerFunction<A extends readonly unknown[] = unknown[], T = unknown> = (
   this: Worker<A, T>,
   ...params: [...A, callback: WorkerCallback<T>]
@@ -33,11 +33,11 @@ export interface WorkerParts {
 }
 
 /**
- * A named function that jobs run at all nodes. Each servent that takes part creates a worker with the same name.
- * Created by {@link Servent.createWorker}.
+ * A named function that jobs run on all nodes. Create one with {@link Servent.createWorker}, using the same name on
+ * every participating servent.
  */
 export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
-  /** The same at all nodes. */
+  /** The worker's name, which is the same on all nodes. */
   readonly name: string
   readonly #work: WorkerFunction<A, T> | undefined
   readonly #parts: WorkerParts
@@ -56,8 +56,8 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
   }
 
   /**
-   * Creates a job for this worker, and returns it. `prepare` receives it as well, to add listeners and {@link Job.run}
-   * it.
+   * Creates and returns a job for this worker. The job is also passed to `prepare`, where you can add listeners and
+   * call {@link Job.run}.
    */
   distribute(prepare?: (job: Job<A, T>) => unknown): Job<A, T> {
     const job = new Job<A, T>({
@@ -68,7 +68,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
     return job
   }
 
-  /** `[Worker: random]` */
+  /** Returns a string that includes the worker's name, such as `[Worker: random]`. */
   toString(): string {
     return `[Worker: ${this.name}]`
   }

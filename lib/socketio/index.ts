@@ -1,5 +1,5 @@
 /**
- * An adapter for Socket.IO: several servers act as one, over the connections between their peers.
+ * A Socket.IO adapter that lets multiple servers act as one, using the connections between their peers.
  *
  * @packageDocumentation
  */
@@ -12,15 +12,21 @@ import type { Telepathine } from '../telepathine.js'
 import { type Namespace, TelepathineAdapter } from './adapter.js'
 import { AdapterHub } from './hub.js'
 
-/** Options of {@link createAdapter}. */
+/** Options for {@link createAdapter}. */
 export interface SocketIOAdapterOptions {
-  /** Servers with the same name act as one. Only needed for several Socket.IO clusters on the same peers. */
+  /**
+   * The Socket.IO cluster's name. Servers with the same name act as one. You only need this to run several Socket.IO
+   * clusters on the same peers.
+   */
   readonly name?: string | undefined
-  /** The Redis adapter's word for `name`; used without that. `socket.io`, its default, is the same as none. */
+  /**
+   * An alias for `name`, for compatibility with the Redis adapter. Ignored if `name` is set. That adapter's default
+   * value, `socket.io`, is equivalent to no name.
+   */
   readonly key?: string | undefined
-  /** Of the Redis Streams adapter; as `key`. */
+  /** An alias for `name`, for compatibility with the Redis Streams adapter. Behaves like `key`. */
   readonly streamName?: string | undefined
-  /** Of the sharded Redis adapter and others; as `key`. */
+  /** An alias for `name`, for compatibility with the sharded Redis adapter and others. Behaves like `key`. */
   readonly channelPrefix?: string | undefined
 }
 
@@ -28,14 +34,14 @@ const otherNames = ['key', 'streamName', 'channelPrefix'] as const
 const adapterOptions = new OptionReader<SocketIOAdapterOptions>(['name', ...otherNames], { warnsIn: 'createAdapter()' })
 
 /**
- * Creates the value of Socket.IO's option `adapter`.
+ * Creates an adapter to pass as Socket.IO's `adapter` option.
  *
  * ```ts
  * const io = new Server(httpServer, { adapter: createAdapter(peer) })
  * ```
  *
- * @param peer may be started later; until then the server is alone
- * @throws TelepathineError `ERR_OPTION`
+ * @param peer The peer to communicate through. You can start it later, and the server runs standalone until then.
+ * @throws A `TelepathineError` with code `ERR_OPTION`.
  */
 export function createAdapter(peer: Telepathine, options: SocketIOAdapterOptions = {}): (namespace: object) => Adapter {
   const name = nameOf(adapterOptions.read(options))

@@ -1,5 +1,6 @@
 /**
- * Adapters that put Keyv, express-session and express-rate-limit on a store of a queue. None loads its package.
+ * Adapters for Keyv, express-session and express-rate-limit, backed by a queue's key-value store. They don't import
+ * those packages.
  *
  * @packageDocumentation
  */

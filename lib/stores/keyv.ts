@@ -6,35 +6,38 @@ import { valueBytesMax } from '../queue/stores/limits.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
 
-/** The part of a storage adapter that the types of Keyv ask for. Only Keyv calls it. */
+/** The storage adapter interface required by Keyv's typings. It is meant to be called only by Keyv. */
 export interface KeyvStore {
   /** The adapter's options, which Keyv 5 reads. */
   readonly opts: object
-  /** The namespace of the keys, which Keyv sets. */
+  /** The key namespace, which is set by Keyv. */
   namespace?: string | undefined
-  /** The value as Keyv has serialized it. */
+  /** Resolves to the value stored under `key`, in Keyv's serialized form. */
   get<V>(key: string): Promise<V | undefined>
-  /** Stores a value for `ttl` milliseconds; by default for ever. A value over 1 MiB deletes the key, and rejects. */
+  /**
+   * Stores a value for `ttl` milliseconds, or indefinitely if `ttl` is omitted. If the value exceeds 1 MiB, the key is
+   * deleted and the promise rejects.
+   */
   set(key: string, value: unknown, ttl?: number): Promise<boolean>
-  /** Whether the key has a value. */
+  /** Resolves to `true` if the key exists. */
   has(key: string): Promise<boolean>
-  /** Resolves to whether the key had a value. */
+  /** Deletes a key. Resolves to `true` if it existed. */
   delete(key: string): Promise<boolean>
-  /** Deletes the keys of the namespace. */
+  /** Deletes all keys in the namespace. */
   clear(): Promise<void>
-  /** The adapter has no events: its errors are rejections. */
+  /** Has no effect, because the adapter doesn't emit events. It reports errors by rejecting. */
   on(event: string, listener: (error: unknown) => void): this
 }
 
 /**
- * A storage adapter for Keyv 5 and 6. Each Keyv needs an adapter of its own. Adapters with different namespaces may
- * share a store.
+ * Creates a storage adapter for Keyv 5 or 6. Each Keyv instance needs its own adapter, but adapters with different
+ * namespaces can share a store.
  *
  * ```ts
  * const cache = new Keyv(keyvStore(queue.store('cache')))
  * ```
  *
- * @throws TelepathineError `ERR_OPTION` without a store
+ * @throws A `TelepathineError` with code `ERR_OPTION` if `store` isn't a store.
  */
 export function keyvStore(store: Store): KeyvStore {
   return new KeyvAdapter(checkStore('keyvStore', store))

@@ -5,40 +5,41 @@ import { reportToAll } from '../common/warnings.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
 
-/** The requests of a client in its present window. */
+/** A client's request count for its current rate limit window. */
 export interface RateLimitCount {
-  /** The number of requests, including refused requests. */
+  /** The number of requests in the window, including rejected requests. */
   totalHits: number
-  /** When the window ends. */
+  /** When the window expires and the count resets. */
   resetTime: Date
 }
 
-/** A store as express-rate-limit calls it. */
+/** The store interface used by express-rate-limit. */
 export interface RateLimitStore {
-  /** Distinguishes this limit from the others of a request. */
+  /** A prefix that distinguishes this rate limit from others that apply to the same request. */
   readonly prefix: string
-  /** Takes the length of the window, milliseconds. */
+  /** Sets the window duration, in milliseconds. */
   init(options: { windowMs: number }): void
-  /** The count of a client; undefined outside a window. */
+  /** Resolves to a client's request count, or `undefined` if the client has no active window. */
   get(key: string): Promise<RateLimitCount | undefined>
-  /** Counts a request. The first one begins the window. */
+  /** Increments a client's request count. The first request starts the window. */
   increment(key: string): Promise<RateLimitCount>
-  /** Takes a request back. If the store fails, the request stays counted, with a warning. */
+  /** Decrements a client's request count. If that fails, it prints a warning and the request may stay counted. */
   decrement(key: string): Promise<void>
-  /** Forgets a client. */
+  /** Resets a client's request count. */
   resetKey(key: string): Promise<void>
-  /** Forgets all clients. */
+  /** Resets the request counts for all clients. */
   resetAll(): Promise<void>
 }
 
 /**
- * A store for express-rate-limit that counts exactly, over all processes. Each limit needs a store with its own name.
+ * Creates an express-rate-limit store that keeps exact counts across all processes. Use a different store name for each
+ * rate limit.
  *
  * ```ts
  * app.use(rateLimit({ limit: 10, windowMs: 60_000, store: rateLimitStore(queue.store('logins')) }))
  * ```
  *
- * @throws TelepathineError `ERR_OPTION` without a store
+ * @throws A `TelepathineError` with code `ERR_OPTION` if `store` isn't a store.
  */
 export function rateLimitStore(store: Store): RateLimitStore {
   const counts = checkStore<RateLimitCount>('rateLimitStore', store)

@@ -6,9 +6,9 @@ import { checkStore } from './check.js'
 import { holdDuring } from './held-response.js'
 import { SessionTable, type WebSession } from './session-table.js'
 
-/** Options of {@link sessionStore}. */
+/** Options for {@link sessionStore}. */
 export interface SessionStoreOptions {
-  /** How long a session stays after its last request if its cookie has no `maxAge`, milliseconds; default one day. */
+  /** The TTL for sessions whose cookie has no `maxAge`, in milliseconds since the last request. Default: one day. */
   lifetimeMS?: number | undefined
 }
 
@@ -20,15 +20,15 @@ type BaseStore = new () => { createSession(request: unknown, data: WebSession): 
 const sessionOptions = new OptionReader<SessionStoreOptions>(['lifetimeMS'])
 
 /**
- * A store for express-session. A request that is under way during a logout does not bring the session back, even if it
- * saves it. The values in the store are JSON texts, by session id.
+ * Creates an express-session store. Sessions are stored as JSON strings, keyed by session ID. A request that is in
+ * flight during a logout can't bring the session back, even if it saves the session.
  *
  * ```ts
  * app.use(session({ store: sessionStore(session, queue.store('sessions')), secret }))
  * ```
  *
- * @param session the package express-session, whose class `Store` the result extends
- * @throws TelepathineError `ERR_OPTION`
+ * @param session The express-session module. The returned store extends its `Store` class.
+ * @throws A `TelepathineError` with code `ERR_OPTION`.
  */
 export function sessionStore<Base>(
   session: { readonly Store: abstract new () => Base },

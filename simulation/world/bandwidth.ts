@@ -1,10 +1,10 @@
 import { describe } from '../../lib/common/arguments.js'
 
-/** Limits of a machine's traffic, in bytes a second with headers. Those that are left out or `undefined` stay. */
+/** A machine's bandwidth limits in bytes per second, including headers. Omitted or `undefined` limits are unchanged. */
 export interface Bandwidth {
-  /** Limit for all that it sends; default `Infinity`. */
+  /** The limit on the machine's total outbound traffic, in bytes per second. Default: `Infinity`. */
   readonly sendBytesPerSecond?: number | undefined
-  /** Limit for all that it receives; default `Infinity`. */
+  /** The limit on the machine's total inbound traffic, in bytes per second. Default: `Infinity`. */
   readonly receiveBytesPerSecond?: number | undefined
 }
 

@@ -1,29 +1,29 @@
 import { describe } from '../../lib/common/arguments.js'
 
-/** Behaviour of one direction of a link between two machines. */
+/** The network conditions in one direction of a link between two machines. */
 export interface Conditions {
-  /** Probability that a datagram gets lost, 0 .. 1. Streams retransmit: for them, loss shows as delay. */
+  /** The probability that a datagram is lost, from 0 to 1. Streams retransmit, so loss only delays them. */
   readonly loss: number
-  /** One-way latency `[least, most]`, milliseconds, uniformly distributed. */
+  /** The one-way latency range as `[min, max]`, in milliseconds. Latency is uniformly distributed over this range. */
   readonly latencyMs: readonly [number, number]
-  /** Probability that a datagram arrives twice, 0 .. 1. */
+  /** The probability that a datagram is delivered twice, from 0 to 1. */
   readonly duplication: number
-  /** Probability that others overtake a datagram, 0 .. 1. It is delayed by up to ten times the longest latency. */
+  /** The probability that a datagram is reordered (delayed by up to ten times the maximum latency), from 0 to 1. */
   readonly reordering: number
-  /** Probability that one bit of a datagram flips, 0 .. 1. Streams are not affected. */
+  /** The probability that one bit in a datagram is flipped, from 0 to 1. Streams aren't affected. */
   readonly corruption: number
   /**
-   * Largest IP packet, bytes; default `Infinity`. A datagram vanishes if it exceeds this with the 28 bytes of its IPv4
-   * and UDP headers. Streams are not affected.
+   * The maximum IP packet size, in bytes. A datagram is silently dropped if it exceeds this size, including 28 bytes of
+   * IPv4 and UDP headers. Streams aren't affected. Default: `Infinity`.
    */
   readonly mtu?: number
-  /** Whether datagrams (UDP) get through at all. */
+  /** Whether the link allows datagrams (UDP). */
   readonly datagrams: boolean
-  /** Whether streams (TCP) get through at all. */
+  /** Whether the link allows streams (TCP). */
   readonly streams: boolean
 }
 
-/** Conditions to change. Those that are left out or `undefined` stay. */
+/** A partial update to a link's {@link Conditions}. Omitted or `undefined` fields are left unchanged. */
 export type ConditionChanges = { readonly [Name in keyof Conditions]?: Conditions[Name] | undefined }
 
 /** Headers of IPv4 and UDP: simulated machines have IPv4 addresses. */

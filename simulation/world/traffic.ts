@@ -1,13 +1,13 @@
 import { Message } from '../../lib/gossip/wire/message.js'
 
-/** Purpose of a message: `news` (broadcast), `repair` (anti-entropy) or `liveness` (heartbeat). */
+/** The purpose of a message: `news` (broadcast), `repair` (anti-entropy) or `liveness` (heartbeat). */
 export type TrafficClass = 'news' | 'repair' | 'liveness'
 
-/** Number and size of messages. */
+/** A message count and the total size of those messages. */
 export interface Count {
-  /** Datagrams and stream frames. */
+  /** The number of datagrams and stream frames. */
   messages: number
-  /** Payload bytes, without IP, UDP and TCP headers. */
+  /** The total payload size in bytes, excluding IP, UDP and TCP headers. */
   bytes: number
 }
 

@@ -4,31 +4,31 @@ import { describe } from '../../common/arguments.js'
 import { plainPEM } from '../../common/disk/text-files.js'
 import { formatFault } from '../../common/disk/stored.js'
 
-/** Describes one version of one app folder, for one cluster. A deploy key signs it. */
+/** Describes one version of an app directory, deployed to a specific cluster. It is signed with a deploy key. */
 export interface Manifest {
-  /** The folder: `wordcount`. */
+  /** The name of the app's directory, such as `wordcount`. */
   readonly app: string
-  /** Rises with each deployment. Peers refuse a lower one than they have. */
+  /** The version number, which increases with each deploy. Peers reject a version older than the one they have. */
   readonly version: number
-  /** Name of the target cluster. */
+  /** The name of the target cluster. */
   readonly cluster: string
-  /** Hash and name of the archive, in hex. */
+  /** The archive's SHA-256 hash in hex, which also serves as its name. */
   readonly sha256: string
-  /** Size of the archive. */
+  /** The size of the archive, in bytes. */
   readonly bytes: number
-  /** Size of the uncompressed tar. */
+  /** The size of the uncompressed tar file, in bytes. */
   readonly unpackedBytes: number
-  /** Number of files in the archive. */
+  /** The number of files in the archive. */
   readonly files: number
-  /** Unix time in milliseconds after which peers refuse the manifest; undefined: never. */
+  /** When peers stop accepting the manifest, as Unix time in milliseconds. If omitted, it never expires. */
   readonly expires?: number
 }
 
-/** A manifest as it is sent: its exact text, and the signature over that. */
+/** A {@link Manifest} in the form sent to peers: the exact text that was signed, and its signature. */
 export interface SignedManifest {
-  /** The manifest as JSON. */
+  /** The manifest, serialized as JSON. */
   readonly text: string
-  /** Ed25519, base64. */
+  /** The Ed25519 signature of `text`, encoded as base64. */
   readonly signature: string
 }
 

@@ -10,33 +10,34 @@ import { markKeyFree } from './key-removal.js'
 import { keySearch } from './secrets.js'
 import { stage } from './stage.js'
 
-/** A packed app. */
+/** An app archive created by {@link packApp}. */
 export interface PackedApp {
-  /** Path of the archive. */
+  /** The path to the archive. */
   readonly archive: string
-  /** Path of the packed copy, which is what other peers will run. */
+  /** The path to a copy of the packed files. This is the code that other peers will run. */
   readonly folder: string
-  /** Hash of the archive, in hex. */
+  /** The archive's SHA-256 hash, in hex. */
   readonly sha256: string
-  /** Size of the archive. */
+  /** The size of the archive, in bytes. */
   readonly bytes: number
-  /** Size of the uncompressed tar. */
+  /** The size of the uncompressed tar file, in bytes. */
   readonly unpackedBytes: number
-  /** Number of files in the archive. */
+  /** The number of files in the archive. */
   readonly files: number
-  /** Paths that were left out: possible secrets, and `node_modules/.bin`. */
+  /** The paths excluded from the archive: files that may contain secrets, and `node_modules/.bin`. */
   readonly leftOut: readonly string[]
-  /** Removes the archive and the copy. */
+  /** Deletes the archive and the copy in `folder`. */
   [Symbol.asyncDispose](): Promise<void>
 }
 
 /**
- * Packs an app's folder with `node_modules`. Links are replaced by their targets, and secrets are left out (`.env`,
- * `.npmrc`, `.git` and similar). The same contents make the same archive, byte for byte. No code of the app runs.
- * Files that contain `privateKey`, the signing key in PEM, are left out too. If `signal` aborts, the unfinished
- * files are removed.
+ * Packs an app's directory into an archive, including `node_modules`, without running any of the app's code. Symlinks
+ * are replaced by their targets. Identical contents always produce a byte-identical archive.
  *
- * @throws TelepathineError `ERR_VALUE` for files that cannot be packed, `ERR_TOO_LARGE`
+ * Secrets such as `.env`, `.npmrc` and `.git` are excluded. Pass the PEM-encoded signing key as `privateKey` to also
+ * exclude files that contain it. If `signal` aborts, any partial output is deleted.
+ *
+ * @throws Rejects with a `TelepathineError`: `ERR_VALUE` if a file can't be packed, or `ERR_TOO_LARGE`.
  */
 export async function packApp(
   folder: string,

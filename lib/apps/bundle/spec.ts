@@ -5,34 +5,34 @@ import { refuse } from '../../common/arguments.js'
 import { checkChoice, checkInteger, OptionReader } from '../../common/options.js'
 import { readSettings } from '../../common/disk/settings.js'
 
-/** Settings of an app: the field `telepathine` in the package.json of its folder. */
+/** An app's settings, read from the `telepathine` field in its `package.json`. */
 export interface AppConfig {
   /**
-   * Tasks at a time; 1 to 10,000, default 32. With 1, a message that a listening app sends outside a task's context
-   * answers the running task.
+   * The maximum number of concurrent tasks, from 1 to 10,000. If this is 1 and the app uses a `message` listener, a
+   * message sent outside any task's async context is treated as the response to the running task. Default: 32.
    */
   readonly concurrency: number
-  /** Tasks that may wait on each peer; 0 to 100,000, default 1,024. */
+  /** The maximum number of waiting tasks per peer, from 0 to 100,000. Default: 1,024. */
   readonly queue: number
-  /** Heap limit in MiB, beyond which the app crashes; 16 to 65,536, default 512. */
+  /** The heap limit in MiB, from 16 to 65,536. The app crashes if it exceeds this limit. Default: 512. */
   readonly memoryMB: number
-  /** Milliseconds without a further answer that end a stream; 0: never. Default 2,000. */
+  /** A stream ends after this many milliseconds without another response. Use 0 for no limit. Default: 2,000. */
   readonly idleMS: number
-  /** Serialization of messages: `json` as in `fork()`; `advanced` keeps Buffer, Map and Date. */
+  /** How messages are serialized. `json` works as in `fork()`, and `advanced` preserves `Buffer`, `Map` and `Date`. */
   readonly serialization: 'json' | 'advanced'
 }
 
-/** An app that was found in a folder. */
+/** An app's location and settings, as returned by {@link findApp}. */
 export interface AppSpec {
-  /** `folder/worker`. */
+  /** The app's name, in the form `folder/worker`. */
   readonly name: string
-  /** Path of the program. */
+  /** The path to the app's entry point. */
   readonly file: string
-  /** The app's folder, which is the working directory. */
+  /** The app's directory, which is also its working directory. */
   readonly folder: string
-  /** Settings from its `package.json`. */
+  /** The settings from the app's `package.json`. */
   readonly config: AppConfig
-  /** Deployed version; undefined for an app of the peer's own folder. */
+  /** The deployed version, or `undefined` if the app comes from the peer's local apps directory. */
   readonly version: number | undefined
 }
 
@@ -61,10 +61,11 @@ export function checkAppName(name: unknown): string {
 }
 
 /**
- * Finds the program of an app and its settings. The name may omit the file extension.
+ * Locates an app's entry point and reads its settings. The file extension in `name` is optional.
  *
- * @param folder the app's folder, with its package.json and node_modules
- * @throws TelepathineError `ERR_KEY` if the folder has no such program, `ERR_OPTION` for an invalid package.json
+ * @param folder The app's directory, which contains its `package.json` and `node_modules`.
+ * @throws Rejects with a `TelepathineError`: `ERR_KEY` if the entry point isn't found, or `ERR_OPTION` if
+ *   `package.json` is invalid.
  */
 export async function findApp(name: string, folder: string, version?: number): Promise<AppSpec> {
   const worker = checkAppName(name).split('/')[1] ?? ''

@@ -9,29 +9,29 @@ import { removeKey } from '../bundle/key-removal.js'
 import { AppRunner } from '../process/runner.js'
 import { findApp } from '../bundle/spec.js'
 
-/** Options of a deployment. */
+/** Options for {@link deployApp}. */
 export interface DeployOptions {
-  /** Name of the app's folder: `wordcount`. */
+  /** The name of the app's directory, such as `wordcount`. */
   readonly app: string
-  /** Must be higher than all earlier ones. */
+  /** The version number, which must be higher than all of the app's previous versions. */
   readonly version: number
-  /** Name of the target cluster. */
+  /** The name of the target cluster. */
   readonly cluster: string
-  /** Ed25519 key in PEM. */
+  /** The PEM-encoded Ed25519 private key to sign the manifest with. */
   readonly privateKey: string
-  /** Unix time in milliseconds after which peers refuse the deployment; default never. */
+  /** When peers stop accepting the deployment, as Unix time in milliseconds. Default: never. */
   readonly expires?: number | undefined
 }
 
-/** A deployment, ready to be sent to `POST /deploy` of a peer. */
+/** A signed deployment, ready to send to a peer's `POST /deploy` route. */
 export interface Deployment {
-  /** The manifest, as peers verify it. */
+  /** The signed manifest that peers verify. */
   readonly signed: SignedManifest
-  /** Hash of the manifest, which names the version when the app is started. */
+  /** The manifest's hash. Use it to select this version when you start the app. */
   readonly hash: string
-  /** Size of the body. */
+  /** The size of the request body, in bytes. */
   readonly bytes: number
-  /** The body: the signed manifest as a line of JSON, then the archive if there is one. */
+  /** Returns the request body: the signed manifest as one line of JSON, followed by the archive if there is one. */
   readonly body: () => Readable
 }
 
@@ -43,12 +43,13 @@ const deployOptions = new OptionReader<DeployOptions>(['app', 'version', 'cluste
 })
 
 /**
- * Signs a packed app. For a rollback, `packed` comes from an earlier manifest and has no archive: peers still have it.
+ * Signs a packed app for deployment. To roll back, pass an earlier manifest as `packed`. No archive is needed in that
+ * case, because the peers still have it.
  *
- * Files that contain the key are removed from the archive and named in a warning; `packed` gets the new figures. That
- * search blocks the process, unless `packApp` has been given the key.
+ * Files that contain the signing key are removed from the archive and listed in a warning, and `packed` is updated to
+ * match. Scanning for the key blocks the event loop, unless you already passed the key to {@link packApp}.
  *
- * @throws TelepathineError `ERR_OPTION` if the key is not an Ed25519 key
+ * @throws A `TelepathineError` with code `ERR_OPTION` if the key isn't an Ed25519 key.
  */
 export function deployApp(
   packed: Pick<Manifest, 'sha256' | 'bytes' | 'unpackedBytes' | 'files'> & Partial<Pick<PackedApp, 'archive'>>,
@@ -85,9 +86,10 @@ export function deployApp(
 }
 
 /**
- * Starts a worker of a packed app in the copy that other peers will receive, and stops it again.
+ * Checks that a packed app starts. Runs the worker from the copy that other peers will receive, and then stops it.
  *
- * @throws TelepathineError (by rejection) with the worker's own error if it fails to start, or ends within 0.5 s
+ * @throws Rejects with a `TelepathineError` that includes the worker's error if the worker fails to start or exits
+ *   within 0.5 s.
  */
 export async function tryApp(name: string, folder: string): Promise<void> {
   const spec = await findApp(name, folder)

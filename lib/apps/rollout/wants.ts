@@ -2,50 +2,60 @@ import { createHash, randomBytes } from 'node:crypto'
 import { isAppName } from '../bundle/spec.js'
 
 /**
- * The latest order for an app: the state that the cluster should bring it to. Every app host publishes the order under
- * a key of its own. It therefore survives the peer that gave it, and reaches peers that join later.
+ * An app's desired state, as set by the latest start or stop command. Every app host republishes it as a per-peer key,
+ * so it outlives the peer that issued the command and reaches peers that join later.
  */
 export interface Want {
-  /** Whether the app should run. */
+  /** Whether the app should be running. */
   readonly run: boolean
-  /** Identifies the order, so that a caller can see which peers have followed it. */
+  /** The start or stop command's ID. Peers that have acted on the command report it in {@link Standing.order}. */
   readonly order: string
   /**
-   * Unix time in milliseconds, higher than that of the order before. The later order wins. Gossip alone would keep the
-   * order that was set last, such as an old one from a peer that was away.
+   * When the command was issued, as Unix time in milliseconds. It is always higher than the previous command's
+   * timestamp, and the latest command wins. Without it, gossip would keep whichever command was written last, which
+   * could be a stale one from a peer that had been offline.
    */
   readonly at: number
-  /** Number of peers that should run the app; undefined: all. */
+  /** The number of peers that should run the app, or `undefined` for all peers. */
   readonly peers: number | undefined
-  /** Hash of the manifest; undefined: each peer runs the app of its own folder. */
+  /** The hash of the manifest to run, or `undefined` if each peer runs the app from its local apps directory. */
   readonly hash: string | undefined
-  /** Version of the manifest. */
+  /** The version number from the manifest. */
   readonly version: number | undefined
   /**
-   * Set if the app took tasks when the order was given. A peer that restarts or joins cannot see that by itself.
-   * Releases up to 1.3.0 ignore it.
+   * Set if the app was accepting tasks when the command was issued, which a restarting or joining peer has no other way
+   * of knowing. Ignored by telepathine 1.3.0 and earlier.
    */
   readonly replacesWorker?: true
 }
 
-/** Status of an app on one peer. */
+/** An app's status on one peer. */
 export interface Standing {
   /**
-   * `fetching` the code; `ready`, until the version runs on the first peer; `starting`; `running`; `waiting` for a
-   * restart after a crash; `failed`; `stopped`.
+   * The app's state on the peer. In addition to `starting`, `running`, `failed` and `stopped`, it can be:
+   *
+   * - `fetching`: The peer is downloading the code.
+   * - `ready`: The peer is waiting until this version is running on the first peer in the rollout.
+   * - `waiting`: The app crashed and is waiting to be restarted.
    */
   readonly state: 'fetching' | 'ready' | 'starting' | 'running' | 'waiting' | 'failed' | 'stopped'
-  /** The order that this status is about. */
+  /** The ID of the start or stop command that this status refers to. */
   readonly order: string
-  /** The version that runs or ran last, also after a failed order; undefined for an app of the peer's own folder. */
+  /**
+   * The version that is running or ran most recently, even if the latest command failed. It is `undefined` if the app
+   * comes from the peer's local apps directory.
+   */
   readonly version: number | undefined
-  /** Hash of the manifest that other peers can download here; undefined: none. */
+  /** The manifest hash of the version that others can download from this peer, or `undefined` if there is none. */
   readonly holds: string | undefined
-  /** Reason of a failure. */
+  /** The error message, if the app failed. */
   readonly error: string | undefined
-  /** Why a running app takes no tasks although it may be meant to; after a failure, that the old process continues. */
+  /**
+   * Explains why a running app isn't accepting tasks, in case that is unintended. After a failure, it notes that the
+   * old process is still running.
+   */
   readonly notice?: string
-  /** Whether this peer started the app for this order. If so, a failure is the app's fault, not the peer's. */
+  /** Whether the peer launched the app for this command. If so, any failure is due to the app rather than the peer. */
   readonly tried: boolean
 }
 

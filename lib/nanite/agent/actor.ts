@@ -17,7 +17,8 @@ const brand = Symbol.for('telepathine.nanite.actor')
 const hosts = new WeakMap<object, ActorHost>()
 
 /**
- * The base class of actors. Agents offer their methods: those named in `static expose` can be called remotely.
+ * The base class for actors. Once you register an actor with an {@link Agent}, the methods listed in `static expose`
+ * become actions that can be called remotely.
  *
  * ```ts
  * class Mock extends Actor {
@@ -27,15 +28,16 @@ const hosts = new WeakMap<object, ActorHost>()
  *     return [1, 2, 3]
  *   }
  * }
- * agent.register(new Mock()) // serves /mock/list
+ * agent.register(new Mock()) // Serves /mock/list.
  * ```
  *
- * An action is called with `(payload, deliverable)`, and `this` is the actor. Its result is the return value, or the
- * value of the returned promise. If it is a generator, each yielded value is an intermediate result; see {@link keyed}.
- * The exposed method `index` is also reached by the prefix alone.
+ * An action is called with `(payload, deliverable)`, with `this` set to the actor, and can return a value or a promise.
+ * If it is a generator, each value it yields is sent as an intermediate result (see {@link keyed}). An action named
+ * `index` also handles requests for the bare prefix, such as `/mock`.
  *
- * `static on_exception` handles exceptions in actions: a function `(method, deliverable, error) => …`, or the name of a
- * method. In TypeScript, `static expose: Exposed<Mock> = ['list']` accepts only names of actions.
+ * To handle errors thrown by actions, set `static on_exception` to a method name or a
+ * `(method, deliverable, error) => …` function. In TypeScript, write `static expose: Exposed<Mock> = ['list']` to
+ * type-check the action names.
  */
 export class Actor {
   /** @internal */
@@ -44,14 +46,28 @@ export class Actor {
   }
 
   /**
-   * Sends a request to other actors; see {@link Mapper.request}. If no agent can serve it, the callback receives null.
+   * Sends a request to other actors, like {@link Mapper.request}. If no agent can serve it, the callback receives
+   * `null`.
    *
-   * @throws TelepathineError as there; `ERR_STOPPED` also if the actor is not registered with an agent
+   * @throws A `TelepathineError` with code `ERR_STOPPED` if the actor isn't registered with an agent, or any error that
+   *   {@link Mapper.request} throws.
    */
   request<T = unknown>(type: string, callback?: ActorCallback<T>): string | false
-  /** As above. */
+  /**
+   * Sends a request with a payload to other actors, like {@link Mapper.request}. If no agent can serve it, the callback
+   * receives `null`.
+   *
+   * @throws A `TelepathineError` with code `ERR_STOPPED` if the actor isn't registered with an agent, or any error that
+   *   {@link Mapper.request} throws.
+   */
   request<T = unknown>(type: string, payload: unknown, callback?: ActorCallback<T>): string | false
-  /** As above. */
+  /**
+   * Sends a request to other actors using the selector or options in `how`, like {@link Mapper.request}. If no agent
+   * can serve it, the callback receives `null`.
+   *
+   * @throws A `TelepathineError` with code `ERR_STOPPED` if the actor isn't registered with an agent, or any error that
+   *   {@link Mapper.request} throws.
+   */
   request<T = unknown>(
     type: string,
     payload: unknown,
@@ -65,19 +81,22 @@ export class Actor {
     return sent
   }
 
-  /** Sends a request without waiting for a result; see {@link Mapper.push}. */
+  /** Sends a fire-and-forget request to other actors. See {@link Mapper.push}. */
   push(type: string, payload: unknown = '', how?: How<PushOptions>): boolean | 'offline' {
     return hostOf(this).mapper.push(type, payload, how)
   }
 }
 
-/** Names of methods that can be actions: those with a payload and a {@link Deliverable} at most. */
+/**
+ * The names of an actor's methods that can be actions, because they require at most a payload and a
+ * {@link Deliverable}.
+ */
 export type ActionName<A extends Actor> = {
   [K in keyof A]: A[K] extends (payload: never, deliverable: Deliverable) => unknown ? K : never
 }[Exclude<keyof A, keyof Actor>] &
   string
 
-/** The type of `static expose`: `static expose: Exposed<Mock> = ['list']`. */
+/** Type-checks the action names in `static expose`, as in `static expose: Exposed<Mock> = ['list']`. */
 export type Exposed<A extends Actor> = readonly ActionName<A>[]
 
 /** The static members of an actor's class. */
@@ -87,12 +106,12 @@ export interface ActorClass {
   readonly on_exception?: unknown
 }
 
-/** Whether a value is an actor. */
+/** Returns `true` if `value` is an {@link Actor} instance. */
 export function isActor(value: unknown): value is Actor {
   return typeof value === 'object' && value !== null && (value as { [brand]?: unknown })[brand] === true
 }
 
-/** Whether a value is a class of actors. */
+/** Returns `true` if `value` is a subclass of {@link Actor}. */
 export function isActorClass(value: unknown): value is new () => Actor {
   return typeof value === 'function' && isActor(value.prototype) && isActor(Object.getPrototypeOf(value.prototype))
 }

@@ -34,7 +34,7 @@ interface Security {
 }
 
 /**
- * Offers actors to all mappers, on this peer and on others. A peer can have one agent.
+ * Makes actors available to all mappers, both local and remote. Each peer can have only one agent.
  *
  * ```ts
  * const agent = new Agent(peer, { tags: ['fast'] })
@@ -64,7 +64,10 @@ export class Agent {
   #isStarting = false
 
   /**
-   * @throws TelepathineError `ERR_OPTION` for an invalid peer or option, `ERR_BUSY` if the peer has an agent already
+   * Creates an agent on `peer`.
+   *
+   * @throws A `TelepathineError` with code `ERR_OPTION` if the peer or an option is invalid, or `ERR_BUSY` if the peer
+   *   already has an agent.
    */
   constructor(peer: Telepathine, options: AgentOptions = {}) {
     this.#settings = agentSettings(options)
@@ -113,52 +116,55 @@ export class Agent {
     })
   }
 
-  /** The name of the agent's peer. */
+  /** The agent's identity, which is the name of its peer. */
   get identity(): string {
     return this.#peer.name
   }
 
-  /** The routes that the agent serves: `/mock/list`. */
+  /** The routes that the agent serves, such as `/mock/list`. */
   get services(): readonly string[] {
     return this.#routes.services
   }
 
-  /** Tags by which mappers can choose the agent. */
+  /** The tags that mappers can use to select this agent. */
   get tags(): readonly string[] {
     return [...this.#tags]
   }
 
-  /** A mapper for requests from this agent. */
+  /** A mapper for sending requests from this agent. */
   get mapper(): Mapper {
     return (this.#mapper ??= new Mapper(this.#peer))
   }
 
-  /** Returns the status for each ping; undefined for the default. See {@link AgentOptions.status_proc}. */
+  /**
+   * The function that computes the agent's status for each ping, or `undefined` if the default is in use. See
+   * {@link AgentOptions.status_proc}.
+   */
   get status_proc(): (() => unknown) | undefined {
     return this.#status
   }
 
-  /** Sets the function, and publishes its status at once. */
+  /** Sets the status function and immediately publishes its result. */
   set status_proc(status: (() => unknown) | undefined) {
     this.#status = checkStatus(status)
     this.#publisher.ping()
   }
 
-  /** The same as {@link Agent.status_proc}. */
+  /** Alias for {@link Agent.status_proc}. */
   get statusProc(): (() => unknown) | undefined {
     return this.#status
   }
 
-  /** The same as {@link Agent.status_proc}. */
+  /** Alias for {@link Agent.status_proc}. */
   set statusProc(status: (() => unknown) | undefined) {
     this.status_proc = status
   }
 
   /**
-   * Offers the exposed methods of an actor, each as `/prefix/method`. The default prefix is the name of the class in
-   * snake case: `rack_worker` for `RackWorker`. Replaces an actor with the same prefix.
+   * Serves each of an actor's exposed methods at the route `/prefix/method`, replacing any actor with the same prefix.
+   * `prefix` defaults to the class name in snake case, such as `rack_worker` for `RackWorker`.
    *
-   * @throws TelepathineError `ERR_OPTION` for an invalid actor, `ERR_KEY` for an invalid prefix
+   * @throws A `TelepathineError` with code `ERR_OPTION` if the actor is invalid, or `ERR_KEY` if the prefix is invalid.
    */
   register(actor: Actor, prefix?: string): this {
     this.#routes.register(actor, prefix)
@@ -177,7 +183,7 @@ export class Agent {
     this.#publisher.advertise()
   }
 
-  /** Adds tags. */
+  /** Adds tags that mappers can use to select this agent. */
   tag(...tags: readonly string[]): this {
     for (const tag of checkTexts('tags', tags)) this.#tags.add(tag)
     this.#publisher.advertise()
@@ -185,10 +191,10 @@ export class Agent {
   }
 
   /**
-   * Authorizes each request with a function, or an object with a method `authorize`. Requests that are not allowed are
-   * answered with `deny`, without running the action.
+   * Sets an authorization check for incoming requests. `security` is a function or an object with an `authorize`
+   * method. If it denies a request, the agent responds with `deny` instead of running the action.
    *
-   * @throws TelepathineError `ERR_OPTION`
+   * @throws A `TelepathineError` with code `ERR_OPTION`.
    */
   register_security(security: Authorize | { authorize: Authorize }, deny: unknown = 'Denied'): void {
     const authorize: unknown = typeof security === 'function' ? security : security?.authorize?.bind(security)
@@ -196,55 +202,57 @@ export class Agent {
     this.#security = { authorize: authorize as Authorize, deny }
   }
 
-  /** The same as {@link Agent.register_security}. */
+  /** Alias for {@link Agent.register_security}. */
   registerSecurity(security: Authorize | { authorize: Authorize }, deny?: unknown): void {
     this.register_security(security, deny)
   }
 
   /**
-   * Sends a file to all agents that subscribe to its domain; see {@link Agent.subscribe_to_files}. A relative path
-   * starts from `file_root`, or else from the working directory.
+   * Sends a file to all agents that have subscribed to its domain with {@link Agent.subscribe_to_files}. A relative
+   * `path` is resolved against `file_root`, or against the working directory if that option isn't set.
    *
-   * @throws TelepathineError (by rejection) `ERR_KEY` for an invalid destination, `ERR_TOO_LARGE`, `ERR_OPTION`;
-   * `ERR_OVERLOAD` if 10,000 files wait
-   * @throws the system's error (by rejection) if the file cannot be read
+   * @throws Rejects with a `TelepathineError`: `ERR_KEY` if the destination is invalid, `ERR_OVERLOAD` if 10,000 files
+   *   are already waiting, `ERR_TOO_LARGE` or `ERR_OPTION`.
+   * @throws Rejects with a system error if the file can't be read.
    */
   broadcast_file(path: string, options?: BroadcastOptions): Promise<FileDelivery> {
     return this.#files.broadcast(path, options)
   }
 
-  /** The same as {@link Agent.broadcast_file}. */
+  /** Alias for {@link Agent.broadcast_file}. */
   broadcastFile(path: string, options?: BroadcastOptions): Promise<FileDelivery> {
     return this.broadcast_file(path, options)
   }
 
   /**
-   * Receives the files of a domain. With `write`, each is written below `file_root`, completely or not at all; other
-   * destinations are refused. Then `reader` is called with the content, the destination and the sender's `meta`.
+   * Subscribes to files broadcast to a domain. If `write` is `true`, each file is written atomically under `file_root`,
+   * and destinations outside that directory are rejected. `reader` is then called with the file's contents, its
+   * destination and the sender's `meta` value.
    *
-   * @returns a function that ends the subscription
-   * @throws TelepathineError `ERR_OPTION`, `ERR_KEY`; `ERR_BUSY` if the domain has a subscription already
+   * @returns A function that unsubscribes.
+   * @throws A `TelepathineError` with code `ERR_BUSY` if the agent is already subscribed to the domain, `ERR_OPTION` or
+   *   `ERR_KEY`.
    */
   subscribe_to_files(domain?: string, write?: boolean, reader?: FileReader): Withdraw {
     return this.#files.subscribe(domain, write, reader)
   }
 
-  /** The same as {@link Agent.subscribe_to_files}. */
+  /** Alias for {@link Agent.subscribe_to_files}. */
   subscribeToFiles(domain?: string, write?: boolean, reader?: FileReader): Withdraw {
     return this.subscribe_to_files(domain, write, reader)
   }
 
   /**
-   * Stops the agent: no new requests arrive, and running and waiting ones may finish within `grace` milliseconds,
-   * 30,000 by default. So may its files and its own pushes. A push that it must abandon is a {@link LostPushError}. The
-   * peer keeps running.
+   * Stops the agent, but leaves the peer running. The agent receives no new requests. Running and waiting requests,
+   * file transfers and outgoing pushes have `grace` milliseconds to finish (30,000 by default). Any push that has to be
+   * abandoned is reported as a {@link LostPushError}.
    */
   stop(options?: StopOptions): Promise<void> {
     const grace = this.#ownStop.stopped === undefined ? stopSettings(options) : repeatedGrace(options)
     return this.#ownStop.stop(grace, partsOf(this.#work).lifecycle.defaultGrace(graceMsDefault))
   }
 
-  /** The same as {@link Agent.stop}, for `await using`. */
+  /** Calls {@link Agent.stop}, to support `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.stop()
   }

@@ -4,27 +4,27 @@ import { AsyncResource } from 'node:async_hooks'
 const statesMax = 10_000
 
 /**
- * Called once, when all agents have answered or are known not to answer. `results` are the return values by identity;
- * {@link Job.missing} lists the agents without an answer.
+ * A request callback. It is called once, when every agent has either responded or been reported as missing. `results`
+ * contains the return values keyed by agent identity, and {@link Job.missing} lists the agents that didn't respond.
  */
 export type Callback<T = unknown> = (results: Record<string, T>, job: Job<T>) => unknown
 
-/** A {@link Callback} that receives null if no agent could serve the request. */
+/** A {@link Callback} that receives `null` if no agent could serve the request. */
 export type ActorCallback<T = unknown> = (results: Record<string, T> | null, job?: Job<T>) => unknown
 
 /**
- * Receives each intermediate result. A function with one or two parameters gets `(state, job)`, others
- * `(key, agent, state, job)`.
+ * Called with each intermediate result. A function that declares one or two parameters receives `(state, job)`. Any
+ * other function receives `(key, agent, state, job)`.
  */
 export type IntermediateHandler =
   | ((state: never, job: Job) => unknown)
   | ((key: string, agent: string, state: never, job: Job) => unknown)
 
-/** An agent without an answer, and the reason: a code such as `ERR_TIMEOUT` or `ERR_PEER_LOST`. */
+/** An agent that didn't respond, and the reason why. */
 export interface MissingAgent {
-  /** The agent's identity; empty if no agent was found. */
+  /** The agent's identity, or an empty string if no agent was found. */
   readonly agent: string
-  /** An error code. */
+  /** An error code that explains why there was no response, such as `ERR_TIMEOUT` or `ERR_PEER_LOST`. */
   readonly reason: string
 }
 
@@ -40,23 +40,23 @@ export interface JobParts<T> {
   readonly completed: () => void
 }
 
-/** A request from its start until all agents have answered, or are known not to answer. */
+/** Tracks a request until every agent has either responded or been reported as missing. */
 export class Job<T = unknown> {
-  /** The result of {@link Mapper.request}: 32 hexadecimal digits. */
+  /** The request's token, as returned by {@link Mapper.request}. It consists of 32 hexadecimal digits. */
   readonly token: string
-  /** The route. */
+  /** The route that the request was sent to. */
   readonly type: string
-  /** Identities of the agents whose answers are pending. */
+  /** The identities of the agents whose responses are still pending. */
   readonly targets: string[] = []
-  /** Results by identity. After an exception in the action: `Dispatch Error: ` and its message. */
+  /** The results, keyed by agent identity. If an action threw, its result is `Dispatch Error: ` plus the message. */
   readonly results: Record<string, T> = {}
-  /** Exceptions in the action, by identity. */
+  /** The errors thrown by the action, keyed by agent identity. */
   readonly errors: Record<string, Error> = {}
-  /** Agents that did not answer, with the reason. */
+  /** The agents that didn't respond, each with a reason. */
   readonly missing: MissingAgent[] = []
   /**
-   * Intermediate results by identity and key, in the order of their arrival. The first 10,000 are kept; handlers
-   * receive all.
+   * The intermediate results in order of arrival, grouped by agent identity and then by key. Only the first 10,000 are
+   * kept here, but handlers receive all of them.
    */
   readonly intermediate_state: Record<string, Record<string, unknown[]>> = {}
   readonly #parts: JobParts<T>
@@ -72,12 +72,12 @@ export class Job<T = unknown> {
     this.type = parts.type
   }
 
-  /** Whether all agents have answered, or are known not to answer. */
+  /** Whether every agent has either responded or been reported as missing. */
   get completed(): boolean {
     return this.#isCompleted
   }
 
-  /** The same as {@link Job.intermediate_state}. */
+  /** Alias for {@link Job.intermediate_state}. */
   get intermediateState(): Record<string, Record<string, unknown[]>> {
     return this.intermediate_state
   }

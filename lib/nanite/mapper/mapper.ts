@@ -33,37 +33,46 @@ import { OwnStop, repeatedGrace } from '../../peer/own-stop.js'
 import { partsOf } from '../../work/dispatcher.js'
 import { reportAborted } from '../../peer/health/aborted.js'
 
-/** Callbacks for agents that appear or disappear. */
+/** Callbacks that a {@link Mapper} invokes as agents come and go. */
 export interface MapperCallbacks {
-  /** An agent is available. */
+  /** Called when an agent becomes available. */
   register?: ((identity: string, mapper: Mapper) => unknown) | undefined
-  /** An agent has stopped. */
+  /** Called when an agent stops. */
   unregister?: ((identity: string, mapper: Mapper) => unknown) | undefined
-  /** An agent is silent or has failed, and is not chosen any more. Return false to keep it in the list. */
+  /** Called when an agent fails or stops responding, and is no longer selected. Return `false` to keep it listed. */
   timeout?: ((identity: string, mapper: Mapper) => unknown) | undefined
 }
 
-/** Options of a {@link Mapper}. */
+/** Options for {@link Mapper}. */
 export interface MapperOptions {
-  /** Seconds of silence after which an agent is considered gone; above 0, up to 86,400. Default 15. */
+  /**
+   * How long an agent can be unresponsive before it is considered gone, in seconds. Must be greater than 0 and at most
+   * 86,400. Default: 15.
+   */
   agent_timeout?: number | undefined
-  /** The same as `agent_timeout`. */
+  /** Alias for {@link MapperOptions.agent_timeout}. */
   agentTimeout?: number | undefined
-  /** Whether requests without an agent wait for one, in the queue if there is one. Default false. */
+  /** Whether requests wait when no agent is available. They wait in the queue if there is one. Default: `false`. */
   offline_failsafe?: boolean | undefined
-  /** The same as `offline_failsafe`. */
+  /** Alias for {@link MapperOptions.offline_failsafe}. */
   offlineFailsafe?: boolean | undefined
-  /** Whether requests go through the queue; see {@link PushOptions.persistent}. Default false. */
+  /** Whether to send requests through the queue. See {@link PushOptions.persistent}. Default: `false`. */
   persistent?: boolean | undefined
-  /** The queue from `openQueue` to store requests in. Not needed if a dispatcher of the peer has one. */
+  /** The queue to store requests in, from `openQueue`. Not needed if one of the peer's dispatchers has a queue. */
   queue?: Queue | undefined
-  /** Longest interval between attempts to send waiting requests, in seconds; above 0, up to 86,400. Default 10. */
+  /**
+   * The maximum interval between delivery attempts for waiting requests, in seconds. Must be greater than 0 and at most
+   * 86,400. Default: 10.
+   */
   offline_redelivery_frequency?: number | undefined
-  /** The same as `offline_redelivery_frequency`. */
+  /** Alias for {@link MapperOptions.offline_redelivery_frequency}. */
   offlineRedeliveryFrequency?: number | undefined
-  /** The `timeout` of requests, not of pushes. Default 30,000, and no limit for persistent requests. */
+  /**
+   * The timeout for requests that don't set their own, in milliseconds. It doesn't apply to pushes. Default: 30,000, or
+   * no limit for persistent requests.
+   */
   timeout?: number | undefined
-  /** Called when agents come and go. */
+  /** Callbacks to invoke as agents come and go. */
   callbacks?: MapperCallbacks | undefined
 }
 
@@ -73,8 +82,8 @@ const requestBytesMax = 64 << 20
 const mapperStopped: Failure = { code: 'ERR_STOPPED', message: 'the mapper was stopped' }
 
 /**
- * Sends requests to agents. It knows the agents in reach, their routes and their load, and chooses among them. Any
- * number of mappers can exist, on the same peer or on others, without coordination.
+ * Routes requests to agents. A mapper tracks the reachable agents, their routes and their load, and selects among them
+ * for each request. You can run any number of mappers on any peers, because they don't need to coordinate.
  *
  * ```ts
  * const mapper = new Mapper(peer)
@@ -101,7 +110,11 @@ export class Mapper {
   /** What the stop waits for. */
   #goal: Goal = 'handed over'
 
-  /** @throws TelepathineError `ERR_OPTION` for an invalid peer or option */
+  /**
+   * Creates a mapper on `peer`.
+   *
+   * @throws A `TelepathineError` with code `ERR_OPTION` if the peer or an option is invalid.
+   */
   constructor(peer: Telepathine, options: MapperOptions = {}) {
     this.#settings = mapperSettings(options)
     this.#port = portOf(peer)
@@ -164,36 +177,58 @@ export class Mapper {
     this.#isOpen = true
   }
 
-  /** The name of the mapper's peer. */
+  /** The mapper's identity, which is the name of its peer. */
   get identity(): string {
     return this.#peer.name
   }
 
-  /** Number of requests without an outcome, and of pushes that no agent or queue has accepted yet. */
+  /** The number of unfinished requests, plus pushes that haven't yet been accepted by an agent or the queue. */
   get pending(): number {
     return this.#pending.size
   }
 
-  /** The agents in reach, or only those that serve a route, in no particular order. */
+  /** Returns the reachable agents in no particular order. Pass a route as `type` to list only agents that serve it. */
   agents(type?: string): Candidate[] {
     if (type !== undefined) return [...this.#registry.candidates(checkRoute(type))]
     return Array.from(this.#registry.agents.values()).filter(({ isAvailable }) => isAvailable)
   }
 
   /**
-   * Sends a request to one or more agents. The payload is any value that peers can share, and is copied at once. A
-   * selector or {@link RequestOptions} may follow it.
+   * Sends a request without a payload. Other overloads accept a payload, followed by a selector or
+   * {@link RequestOptions}.
    *
-   * @param type the route: `/foo/bar` is the action `bar` of the actor `Foo`, `/foo` its action `index`
-   * @param callback called once with the results, asynchronously
-   * @returns the token of the request, as in {@link Job.token} and {@link Deliverable.token}; `offline` if it waits for
-   * an agent; false if no agent can serve it, in which case the callback is not called
-   * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`, `ERR_STOPPED`; `ERR_OVERLOAD` if too many requests wait
+   * @param type The route. `/foo/bar` calls the `Foo` actor's `bar` action, and `/foo` calls its `index` action.
+   * @param callback Called once, asynchronously, with the results.
+   * @returns The request's token (see {@link Job.token} and {@link Deliverable.token}), or `'offline'` if the request
+   *   is waiting for an agent. If no agent can serve it, returns `false` and never calls the callback.
+   * @throws A `TelepathineError` with code `ERR_OVERLOAD` if too many requests are waiting, `ERR_KEY`, `ERR_OPTION` or
+   *   `ERR_STOPPED`.
    */
   request<T = unknown>(type: string, callback?: Callback<T>): string | false
-  /** As above. */
+  /**
+   * Sends a request with a payload.
+   *
+   * @param type The route. `/foo/bar` calls the `Foo` actor's `bar` action, and `/foo` calls its `index` action.
+   * @param payload Any value that can be sent between peers. It is copied immediately.
+   * @param callback Called once, asynchronously, with the results.
+   * @returns The request's token (see {@link Job.token} and {@link Deliverable.token}), or `'offline'` if the request
+   *   is waiting for an agent. If no agent can serve it, returns `false` and never calls the callback.
+   * @throws A `TelepathineError` with code `ERR_OVERLOAD` if too many requests are waiting, `ERR_KEY`, `ERR_OPTION` or
+   *   `ERR_STOPPED`.
+   */
   request<T = unknown>(type: string, payload: unknown, callback?: Callback<T>): string | false
-  /** As above. */
+  /**
+   * Sends a request to one or more agents.
+   *
+   * @param type The route. `/foo/bar` calls the `Foo` actor's `bar` action, and `/foo` calls its `index` action.
+   * @param payload Any value that can be sent between peers. It is copied immediately.
+   * @param how A selector or {@link RequestOptions}.
+   * @param callback Called once, asynchronously, with the results.
+   * @returns The request's token (see {@link Job.token} and {@link Deliverable.token}), or `'offline'` if the request
+   *   is waiting for an agent. If no agent can serve it, returns `false` and never calls the callback.
+   * @throws A `TelepathineError` with code `ERR_OVERLOAD` if too many requests are waiting, `ERR_KEY`, `ERR_OPTION` or
+   *   `ERR_STOPPED`.
+   */
   request<T = unknown>(
     type: string,
     payload: unknown,
@@ -208,20 +243,22 @@ export class Mapper {
   }
 
   /**
-   * Sends a request to one or more agents without waiting for a result. It waits while the agents are full. It runs, or
-   * the peer emits a {@link LostPushError} as its `error` event.
+   * Sends a fire-and-forget request to one or more agents. If they are at capacity, the push waits until they have
+   * room. Either the push runs, or the peer emits an `error` event with a {@link LostPushError}.
    *
-   * @returns true, or the value that {@link Mapper.request} returns if no agent can serve it
-   * @throws TelepathineError as {@link Mapper.request}; `ERR_VALUE` or `ERR_TOO_LARGE` for an invalid payload
+   * @returns `true` if the push was accepted, `'offline'` if it is waiting for an agent to become available, or `false`
+   *   if no agent can serve it.
+   * @throws A `TelepathineError` with code `ERR_VALUE` or `ERR_TOO_LARGE` if the payload is invalid, or any error that
+   *   {@link Mapper.request} throws.
    */
   push(type: string, payload: unknown = '', how?: How<PushOptions>): boolean | 'offline' {
     return this.#start(this.#order('push', type, payload, how))
   }
 
   /**
-   * Stops the mapper. Waits for all pending requests and pushes for up to `grace` milliseconds. Without `grace`, it
-   * waits up to 30 seconds for pushes on their way to an agent or the queue. The rest is reported with `ERR_STOPPED`.
-   * The peer keeps running.
+   * Stops the mapper, but leaves the peer running. Waits up to `grace` milliseconds for all pending requests and
+   * pushes. If you omit `grace`, it waits up to 30 seconds, and only for pushes in transit to an agent or the queue.
+   * Anything still pending is then reported with `ERR_STOPPED`.
    */
   stop(options?: StopOptions): Promise<void> {
     if (this.#ownStop.stopped !== undefined) return this.#ownStop.stop(repeatedGrace(options))
@@ -240,7 +277,7 @@ export class Mapper {
     this.#ownStop.abort()
   }
 
-  /** The same as {@link Mapper.stop}, for `await using`. */
+  /** Calls {@link Mapper.stop}, to support `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.stop()
   }

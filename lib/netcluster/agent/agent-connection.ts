@@ -29,25 +29,25 @@ export interface AgentConnectionHandlers {
   left(agent: AgentConnection): void
 }
 
-/** The answer to the request `showclient`. */
+/** Details about a connected agent, sent in response to a `showclient` request. */
 export interface ClientInfo {
-  /** The server's id for the connection. */
+  /** The ID that the server assigned to the connection. */
   readonly uuid: string
-  /** The agent's channel. */
+  /** The channel that the agent is connected to. */
   readonly channel: string
-  /** The agent's process id. */
+  /** The agent's process ID. */
   readonly pid: number
-  /** The time of the connection, in ISO 8601. */
+  /** When the agent connected, as an ISO 8601 timestamp. */
   readonly since: string
-  /** Messages received from the agent. */
+  /** The number of messages received from the agent. */
   readonly received: number
-  /** Messages sent to the agent. */
+  /** The number of messages sent to the agent. */
   readonly sent: number
-  /** Messages that the agent missed because it was too slow. */
+  /** The number of messages that the agent missed because it was too slow. */
   readonly missed: number
-  /** Bytes waiting to be sent to the agent. */
+  /** The number of bytes waiting to be sent to the agent. */
   readonly waitingBytes: number
-  /** Whether the agent reads nothing at present. It does not slow down others then. */
+  /** Whether the agent has stopped reading messages. A stalled agent doesn't slow down other agents. */
   readonly stalled: boolean
 }
 

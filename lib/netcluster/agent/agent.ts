@@ -24,41 +24,41 @@ const headsMax = 256
 
 const agentOptions = new OptionReader<NCAgentOptions>(['socketdir', 'maxBufferBytes'])
 
-/** Options of {@link NCAgent}. */
+/** Options for {@link NCAgent}. */
 export interface NCAgentOptions {
-  /** The folder of the server's sockets: its `socketdir`. The default is the same as there. */
+  /** The server's socket directory. Must match {@link NCConfig.socketdir}, and has the same default. */
   readonly socketdir?: string | undefined
-  /** Most bytes of messages waiting for the server. Beyond it `emit` throws. Default 64 MiB. */
+  /** The maximum size of the send buffer, in bytes. If it is exceeded, `emit` throws. Default: 64 MiB. */
   readonly maxBufferBytes?: number | undefined
 }
 
-/** The events of {@link NCAgent.events}, with their arguments. */
+/** The events emitted by {@link NCAgent.events}. */
 export interface NCAgentEvents {
-  /** The agent is connected, for the first time or again. */
+  /** Emitted when the agent connects or reconnects. */
   connect: [uuid: string]
   /**
-   * The connection is lost, or was closed by {@link NCAgent.disconnect}. A lost connection is restored, but messages
-   * from others are missed meanwhile.
+   * Emitted when the connection is lost, or is closed by {@link NCAgent.disconnect}. After losing a connection, the
+   * agent reconnects automatically, but misses any messages that other agents send in the meantime.
    */
   disconnect: []
   /**
-   * Messages that may not have reached everyone: the server died before it acknowledged them, or `disconnect` ran out
-   * of time. Without a listener a process warning is printed.
+   * Emitted with messages that may not have reached every recipient, because the server died before acknowledging them
+   * or `disconnect` timed out. If there is no listener, a process warning is printed instead.
    */
   undelivered: [packets: readonly NCPacket[]]
   /**
-   * The number of messages that this agent missed because it was too slow, also those that still waited for it when
-   * the server ended. Without a listener a process warning is printed.
+   * Emitted with the number of messages that this agent missed because it was too slow, including any still queued for
+   * it when the server stopped. If there is no listener, a process warning is printed instead.
    */
   missed: [messages: number]
-  /** The backlog is small again, after `emit` returned false. */
+  /** Emitted when it is appropriate to resume sending after `emit` has returned `false`. */
   drain: []
-  /** A listener threw an exception. Without a listener here it is printed as a process warning. */
+  /** Emitted when a listener throws. If there is no `error` listener, a process warning is printed instead. */
   error: [error: Error]
 }
 
 /**
- * Exchanges messages on a channel with the other processes of this machine, and with those that the server forwards to.
+ * Exchanges messages over a channel with other processes on this machine, and with any that the server forwards to.
  *
  * ```ts
  * const agent = new NCAgent()
@@ -67,14 +67,14 @@ export interface NCAgentEvents {
  * agent.emit('log', 'TEST')
  * ```
  *
- * The agent's own listeners are called at once, in memory. All other agents receive each message once, in the order of
- * this agent. If the server goes away, the agent reconnects as soon as possible, and its messages wait. Listeners stay
- * registered when it disconnects.
+ * When an agent emits a message, its own listeners are called synchronously. Every other agent receives the message
+ * once, in order per sender. If the server goes away, the agent buffers outgoing messages and reconnects as soon as
+ * possible. Listeners remain registered after a disconnect.
  */
 export class NCAgent {
-  /** Events of the connection. They are separate from messages, whose events can have any name. */
+  /** Emits connection events. They are kept separate from messages so that messages can use any event name. */
   readonly events = new EventEmitter<NCAgentEvents>()
-  /** Whether to print packets from other agents. Default false. */
+  /** Whether to print packets received from other agents. Default: `false`. */
   dumptoconsole = false
   readonly #options: NCAgentOptions
   readonly #listeners = new Listeners()
@@ -83,7 +83,11 @@ export class NCAgent {
   #connection: PersistentConnection | undefined
   #closed: Promise<void> = Promise.resolve()
 
-  /** @throws TelepathineError `ERR_OPTION` */
+  /**
+   * Creates an agent. Call {@link NCAgent.connect} to join a channel.
+   *
+   * @throws A `TelepathineError` with code `ERR_OPTION`.
+   */
   constructor(options: NCAgentOptions = {}) {
     // an unknown name without a value is no error here
     this.#options = agentOptions.read(givenOptions(options))
@@ -92,24 +96,25 @@ export class NCAgent {
     checkInteger('option maxBufferBytes', maxBufferBytes, 1, Number.MAX_SAFE_INTEGER)
   }
 
-  /** The channel in use, also while the agent connects or reconnects; otherwise undefined. */
+  /** The channel that the agent is connected, connecting or reconnecting to, or `undefined` if there is none. */
   get channel(): string | undefined {
     return this.#connection?.channel
   }
 
-  /** The server's id for this connection, as in `showchannel`, or undefined. */
+  /** This connection's server-assigned ID, as listed by `showchannel`, or `undefined` if there is none. */
   get uuid(): string | undefined {
     return this.#connection?.uuid
   }
 
   /**
-   * Connects to a channel. With a callback, it is called with the result, and the promise does not reject.
-   * If the callback has no parameter, a failure also causes a warning.
+   * Connects to a channel. The initial attempt isn't retried if it fails. Once connected, the agent reconnects
+   * automatically until you call {@link NCAgent.disconnect}.
    *
-   * A failed first attempt is not repeated. After that the agent stays connected until {@link NCAgent.disconnect}.
-   *
-   * Errors: the system's (`ENOENT`, `ECONNREFUSED`) if the channel does not exist; TelepathineError `ERR_OPTION` for an
-   * invalid name or a second channel, `ERR_TIMEOUT`, `ERR_DENIED`, `ERR_STOPPED`.
+   * @param callback Called on success or failure. If you pass a callback, the promise never rejects. If the callback
+   *   declares no parameters, a failure also prints a warning.
+   * @throws Rejects with a system error (`ENOENT` or `ECONNREFUSED`) if the channel doesn't exist.
+   * @throws Rejects with a `TelepathineError`: `ERR_OPTION` if the name is invalid or the agent is already on a
+   *   channel, `ERR_TIMEOUT`, `ERR_DENIED` or `ERR_STOPPED`.
    */
   connect(channel: string, callback?: (error?: Error) => unknown): Promise<void> {
     const connected = this.#connect(channel)
@@ -130,8 +135,9 @@ export class NCAgent {
   }
 
   /**
-   * Disconnects, and resolves when all messages are delivered, after 2 s at most. If the server is away, the agent
-   * tries to reach it for that time. Listeners are not called any more, and `emit` throws.
+   * Disconnects from the channel. Resolves once all pending messages have been delivered, or after 2 s at most. If the
+   * server is down, the agent keeps trying to reach it during that time. After you call this method, listeners are no
+   * longer called and `emit` throws.
    */
   disconnect(): Promise<void> {
     const connection = this.#connection
@@ -144,15 +150,15 @@ export class NCAgent {
   }
 
   /**
-   * Emits a message to this agent's own listeners and to all agents that the server forwards it to.
+   * Emits a message to this agent's own listeners and to every agent that the server forwards it to.
    *
-   * @param event plain text of up to 1,024 bytes, not a pattern
-   * @param data any value except functions, symbols and circular references; up to 8 MiB encoded
-   * @param broadcast a flag in the packet, without any other effect
-   * @returns false if the backlog is large, and the caller should wait for `drain` of {@link NCAgent.events}. The
-   * message is sent all the same.
-   * @throws TelepathineError `ERR_STOPPED` without a connection, `ERR_KEY` for an invalid event name, `ERR_VALUE`,
-   * `ERR_TOO_LARGE`, `ERR_OVERLOAD` if too many bytes wait. The message is not emitted then.
+   * @param event The event name, up to 1,024 bytes. It is treated as a literal string, not a pattern.
+   * @param data Any value without functions, symbols or circular references, up to 8 MiB when encoded.
+   * @param broadcast Sets the packet's `broadcast` flag. It has no other effect.
+   * @returns `false` if the send backlog is large. The message is still sent, but you should wait for the `drain` event
+   *   on {@link NCAgent.events} before sending more.
+   * @throws A `TelepathineError` with code `ERR_STOPPED` if the agent isn't on a channel, `ERR_KEY` if the event name
+   *   is invalid, `ERR_OVERLOAD` if the send buffer is full, `ERR_VALUE` or `ERR_TOO_LARGE`. The message isn't emitted.
    */
   emit(event: string, data?: unknown, broadcast = false): boolean {
     const connection = this.#connection
@@ -168,30 +174,33 @@ export class NCAgent {
   }
 
   /**
-   * Adds a listener for packets whose whole event name matches a pattern: `log` matches only itself, `log.*` every name
-   * that begins with it, `.*` all. Such a string is a regular expression without look-ahead and back references.
-   * A `RegExp` matches as its `test` does, so also a part of the name.
+   * Adds a listener for packets whose event name matches `pattern`.
    *
-   * @throws TelepathineError `ERR_KEY` for an invalid pattern, `ERR_OPTION` for an invalid listener
+   * A string is treated as a regular expression that must match the entire name: `log` matches only `log`, `log.*`
+   * matches any name that starts with `log`, and `.*` matches everything. Strings don't support lookahead or
+   * backreferences. A `RegExp` matches as it does with `test()`, so it can also match part of the name.
+   *
+   * @throws A `TelepathineError` with code `ERR_KEY` if the pattern is invalid, or `ERR_OPTION` if the listener is
+   *   invalid.
    */
   on<T = unknown>(pattern: string | RegExp, listener: (packet: NCPacket<T>) => unknown): this {
     this.#listeners.add(pattern, listener as NCListener)
     return this
   }
 
-  /** Adds a listener that is called once; see {@link NCAgent.on}. */
+  /** Adds a one-time listener for the next packet that matches `pattern`. See {@link NCAgent.on}. */
   once<T = unknown>(pattern: string | RegExp, listener: (packet: NCPacket<T>) => unknown): this {
     this.#listeners.add(pattern, listener as NCListener, { once: true })
     return this
   }
 
-  /** Removes a listener that was added with an equal pattern. */
+  /** Removes a listener that was added with the same pattern. */
   removeListener<T = unknown>(pattern: string | RegExp, listener: (packet: NCPacket<T>) => unknown): this {
     this.#listeners.remove(pattern, listener as NCListener)
     return this
   }
 
-  /** The same as {@link NCAgent.disconnect}, for `await using`. */
+  /** Calls {@link NCAgent.disconnect}, to support `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.disconnect()
   }

@@ -20,18 +20,18 @@ const log = createDebug('telepathine:netcluster')
 /** Interval at which a server on loopback looks for an address of its machine. */
 const addressCheckMs = 1_000
 
-/** The events of an {@link NCServer}. */
+/** The events emitted by an {@link NCServer}. */
 export interface NCServerEvents {
   /**
-   * An error that does not stop the server: messages were lost between servers or at a stop, or multicast is not
-   * available. Without a listener it is printed as a process warning.
+   * Emitted for non-fatal errors: when messages are lost between servers or during shutdown, or when multicast is
+   * unavailable. If there is no listener, a process warning is printed instead.
    */
   error: [error: Error]
 }
 
 /**
- * Serves channels to the agents of this machine. Forwards their messages to other channels, and to the servers of other
- * machines, according to its configuration.
+ * Hosts channels for the agents on this machine. Depending on its configuration, it also forwards their messages to
+ * other channels and to servers on other machines.
  *
  * ```ts
  * const server = new NCServer()
@@ -40,7 +40,7 @@ export interface NCServerEvents {
  * ```
  */
 export class NCServer extends EventEmitter<NCServerEvents> {
-  /** The configuration to start with. Use {@link NCServer.reload} to change a running server. */
+  /** The configuration to use at startup. To reconfigure a running server, call {@link NCServer.reload}. */
   config: NCConfig = defaultConfig
   readonly #control = new Control({
     showConfig: () => withoutSecret(this.config),
@@ -57,13 +57,13 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   #lastChange: Promise<unknown> = Promise.resolve()
 
   /**
-   * Opens the channels and joins the network. With seeds, it waits up to 2 s for another server. Does nothing if the
-   * server runs already.
+   * Opens the channels and joins the network. If seeds are configured, it waits up to 2 s for another server. Does
+   * nothing if the server is already running, and leaves nothing open if startup fails.
    *
-   * Errors: TelepathineError `ERR_OPTION` for an invalid configuration, `ERR_DENIED` for a folder of another user; the
-   * system's errors, such as `EADDRINUSE` if another server has the channels. Nothing stays open then.
-   *
-   * @param callback called with the result. The promise does not reject then.
+   * @param callback Called on success or failure. If you pass a callback, the promise never rejects.
+   * @throws Rejects with a `TelepathineError`: `ERR_OPTION` if the configuration is invalid, or `ERR_DENIED` if the
+   *   socket directory belongs to another user.
+   * @throws Rejects with a system error, such as `EADDRINUSE` if another server is already hosting the channels.
    */
   start(callback?: (error?: Error) => unknown): Promise<void> {
     const started = this.#enqueue(async () => {
@@ -79,9 +79,10 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   }
 
   /**
-   * Applies another configuration to a running server: opens new channels, closes removed ones, and changes the rules
-   * of the others while their agents stay connected. If it rejects, with the errors of {@link NCServer.start}, the
-   * former configuration remains in use.
+   * Applies a new configuration to a running server. Opens new channels, closes removed ones, and updates the rules for
+   * the rest without disconnecting their agents.
+   *
+   * @throws Rejects with the same errors as {@link NCServer.start}. The previous configuration remains in effect.
    */
   reload(config: NCConfig): Promise<void> {
     return this.#enqueue(async () => {
@@ -91,8 +92,9 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   }
 
   /**
-   * Disconnects the agents once they have read their pending messages, after 5 s at most, and closes everything.
-   * Messages that this server has not taken stay with their agents, for the next server. `start` may be called again.
+   * Stops the server. Waits up to 5 s for agents to read their pending messages, then disconnects them and releases all
+   * resources. Agents keep any messages that this server hasn't accepted, and send them to the next server. You can
+   * call `start` again afterward.
    */
   stop(): Promise<void> {
     return this.#enqueue(async () => {
@@ -106,17 +108,17 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     })
   }
 
-  /** The same as {@link NCServer.stop}, for `await using`. */
+  /** Calls {@link NCServer.stop}, to support `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.stop()
   }
 
-  /** The folder of the sockets. */
+  /** The directory that contains the server's sockets. */
   get socketdir(): string {
     return resolve(this.config.socketdir ?? defaultSocketDir())
   }
 
-  /** The address that servers of other machines dial, `host:port`; undefined without a network. */
+  /** The `host:port` address that servers on other machines connect to, or `undefined` if networking isn't active. */
   get address(): string | undefined {
     return this.#network?.name
   }

@@ -1,14 +1,14 @@
 /** The counts of entities, and their form in the advert of a peer's load. */
 
-/** The entities of one type at one peer. */
+/** Statistics for one entity type on one peer. */
 export interface EntityStats {
-  /** Open entities. */
+  /** The number of open entities. */
   readonly open: number
-  /** Calls that wait for their entity. */
+  /** The number of calls waiting for their entity. */
   readonly waiting: number
-  /** Listeners, from any peer, to the entities of this peer. */
+  /** The number of local and remote listeners subscribed to this peer's entities. */
   readonly listeners: number
-  /** Shards that this peer owns, of 1,024. A shard gets an owner when one of its keys is used. */
+  /** The number of shards that this peer owns, out of 1,024. A shard is assigned when one of its keys is used. */
   readonly shards: number
 }
 
