@@ -178,7 +178,9 @@ export const redisStore: Note = {
     "Telepathine's store is used directly, without Keyv, on a PostgreSQL server that syncs every commit. Redis " +
     'serves reads from memory, and either syncs every write or has persistence turned off, as labeled. At ' +
     'concurrency 64, both batch automatically.',
-  tradeOff: "An application that already uses PostgreSQL doesn't need a second server.",
+  tradeOff:
+    "For reads and durable writes, the only benefit is that an application that already uses PostgreSQL doesn't " +
+    'need a second server.',
 }
 
 export const sessionRead: Note = {
@@ -274,18 +276,17 @@ export const idleSerf: Note = {
 
 export const idleMoleculer: Note = {
   ...idleSerf,
-  tradeOff:
-    'Telepathine detects a frozen peer within seconds. Moleculer disables heartbeats on its TCP ' + 'transport.',
+  tradeOff: 'Telepathine detects a frozen peer within seconds. Moleculer disables heartbeats on its TCP transport.',
 }
 
 export const volatileStore: Note = {
   ...redisStore,
   tradeOff:
-    'A telepathine write is on disk by the time it resolves, whereas Redis without persistence loses everything ' +
-    'when it restarts.',
+    'Redis without persistence loses everything when it restarts, whereas a telepathine write is on disk by the ' +
+    'time it resolves.',
 }
 
 export const volatileLocks: Note = {
   ...locks,
-  tradeOff: "The lock queue and its fencing tokens are on disk, which Redis without persistence doesn't offer.",
+  tradeOff: 'Unlike Redis without persistence, telepathine keeps its locks and fencing tokens on disk.',
 }

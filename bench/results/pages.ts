@@ -47,8 +47,8 @@ share the cores with their clients; on a separate machine they would add a netwo
 measured alternately, so that background load affects them equally. A result is a *tie* if the medians are within a
 factor of ${levelTimesMax} and one of them lies within the other's range.
 
-Telepathine runs from the same bundle as in the package, and nothing is encrypted. All libraries run on the same version
-of Node.js, whether or not it meets their requirements (Graphile Worker and Keyv specify version 22 or later).
+Telepathine is bundled the same way as in the package, and nothing is encrypted. All libraries run on the Node.js
+version shown below, although Graphile Worker and Keyv specify version 22 or later.
 
 ${origins.map(([origin, same]) => originOf(origin, same, all)).join('\n')}
 
