@@ -6,7 +6,7 @@
 import { channel, type Channel, tracingChannel, type TracingChannel } from 'node:diagnostics_channel'
 
 /**
- * Maps the name of each `node:diagnostics_channel` channel that this library publishes to its message type. When a
+ * Maps the name of each `node:diagnostics_channel` channel used by this library to its message type. When a
  * channel has no subscribers, the only overhead is a flag check.
  *
  * Subscribers run synchronously, so they must return quickly and must not call the peer's methods. Treat names and

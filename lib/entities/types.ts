@@ -112,7 +112,7 @@ export interface EntitiesOptions {
   leaseMS?: number | undefined
   /**
    * Whether to wait for the previous owner's lease to expire even if its port refuses connections. This prevents stale
-   * reads when a firewall blocks a live host, but failover from a killed peer then takes up to `leaseMS`. Applies only
+   * reads when a firewall blocks a live host, but failover from a killed peer then takes about `leaseMS`. Applies only
    * with a queue. Default: `false`.
    */
   waitForLease?: boolean | undefined
@@ -124,12 +124,12 @@ export interface EntitiesOptions {
   /** The maximum number of waiting calls per entity. Additional calls fail with `ERR_BUSY`. Default: 10,000. */
   maxWaiting?: number | undefined
   /**
-   * The maximum encoded size of one entity's state in bytes, up to 760 KiB. Storing a larger state fails with
-   * `ERR_TOO_LARGE`. Default: 512 KiB.
+   * The maximum encoded size of one entity's state in bytes, up to 760 KiB. Without a queue, it is also capped at a
+   * quarter of the dispatcher's `maxPayloadBytes`. Storing a larger state fails with `ERR_TOO_LARGE`. Default: 512 KiB.
    */
   maxStateBytes?: number | undefined
   /**
-   * The maximum total size of entity state on this peer, in bytes. Changes that would exceed it fail with
+   * The maximum total size of this entity type's state on this peer, in bytes. Changes that would exceed it fail with
    * `ERR_OVERLOAD`. Applies only without a queue. Default: 256 MiB.
    */
   maxMemoryBytes?: number | undefined

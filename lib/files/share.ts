@@ -41,7 +41,8 @@ export interface FileEvents {
    * - `ERR_DENIED`: Something is blocking the file's path. This code also reports a conflict or a reverted restore, in
    *   which case the error's `path` points to the losing version.
    * - `ERR_BUSY`: The file keeps changing.
-   * - `ERR_STOPPED`: The peer stopped before a change could be published.
+   * - `ERR_STOPPED`: The peer stopped before a change could be published. This code also reports a missing file that
+   *   was restored, or an empty or unreadable directory whose files weren't treated as deleted.
    */
   error: [error: Error]
 }

@@ -35,7 +35,7 @@ export interface NCConfig {
   seeds?: readonly string[]
   /**
    * The `host:port` address that other servers connect to. Port 0 selects a free port. Default: this machine's first
-   * non-loopback IPv4 address, with port 0.
+   * non-loopback IPv4 address (or `127.0.0.1` if there is none), with port 0.
    */
   listen?: string
   /** The cluster's name. Servers in different clusters never connect to each other. Default: `netcluster`. */

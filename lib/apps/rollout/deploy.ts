@@ -87,6 +87,7 @@ export function deployApp(
 
 /**
  * Checks that a packed app starts. Runs the worker from the copy that other peers will receive, and then stops it.
+ * A failed start is ignored if the app's port or lock is taken, because the running version may be holding it.
  *
  * @throws Rejects with a `TelepathineError` that includes the worker's error if the worker fails to start or exits
  *   within 0.5 s.

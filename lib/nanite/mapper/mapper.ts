@@ -246,8 +246,8 @@ export class Mapper {
    * Sends a fire-and-forget request to one or more agents. If they are at capacity, the push waits until they have
    * room. Either the push runs, or the peer emits an `error` event with a {@link LostPushError}.
    *
-   * @returns `true` if the push was accepted, `'offline'` if it is waiting for an agent to become available, or `false`
-   *   if no agent can serve it.
+   * @returns `'offline'` if the push is waiting for an agent to become available, `false` if no agent can serve it, or
+   *   `true` otherwise. `true` doesn't mean that an agent or the queue has received it yet.
    * @throws A `TelepathineError` with code `ERR_VALUE` or `ERR_TOO_LARGE` if the payload is invalid, or any error that
    *   {@link Mapper.request} throws.
    */
