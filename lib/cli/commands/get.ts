@@ -9,7 +9,7 @@ export function get(program: Command): void {
     .description('print the value of a key')
     .argument('<key>', 'key name')
     .addOption(
-      new Option('--peer <name>', 'peer that owns the key (default: the peer at <host:port>)').conflicts('map'),
+      new Option('--peer <name>', 'full name of the owner (default: the peer at <host:port>)').conflicts('map'),
     )
     .option('--map <name>', 'read the key from this shared map')
     .option('--json', 'output the key, value, expiresAt and owner as JSON')

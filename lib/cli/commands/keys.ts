@@ -8,7 +8,7 @@ export function keys(program: Command): void {
   peerCommand(program, 'keys')
     .description("list a peer's keys")
     .addOption(
-      new Option('--peer <name>', 'peer that owns the keys (default: the peer at <host:port>)').conflicts('map'),
+      new Option('--peer <name>', 'full name of the owner (default: the peer at <host:port>)').conflicts('map'),
     )
     .option('--map <name>', 'list the keys in this shared map')
     .option('--json', 'output as JSON')

@@ -33,13 +33,13 @@ export function send(program: Command): void {
     .option('--timeout <seconds>', 'task timeout (default: 30)', integer(1, 86_400))
     .option('--target <peer>', 'run the task on this peer')
     .option('--tag <tag>', 'only use peers with this tag (repeatable)', repeatable)
-    .addOption(new Option('--key <key>', 'idempotency key; tasks with the same key run only once'))
+    .addOption(new Option('--key <key>', 'idempotency key, used to detect duplicate tasks'))
     .option(
       '--idempotent',
       'mark the task as safe to run twice, so it is retried on another peer if its worker is lost',
     )
     .addOption(new Option('--durable', "add the task to the peer's job queue and print its token").conflicts('stream'))
-    .option('--wait', 'with --durable, wait for the result and print it')
+    .option('--wait', 'with --durable, wait for the result, with no time limit, and print it')
     .addOption(
       new Option('--delay <seconds>', 'delay before the task starts; implies --durable')
         .argParser(integer(0, 31_536_000))

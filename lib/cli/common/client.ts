@@ -145,7 +145,7 @@ export class PeerClient {
     } catch {
       // the answer is not from a peer: report the status
     }
-    const hint = status === 401 ? '; give the token with --token or TELEPATHINE_TOKEN' : ''
+    const hint = status === 401 ? '; pass the correct token with --token or TELEPATHINE_TOKEN' : ''
     return new PeerRefusal(status, error?.code, `${error?.message ?? `${this.name}: HTTP status ${status}`}${hint}`)
   }
 

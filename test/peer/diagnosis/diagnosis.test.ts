@@ -108,7 +108,7 @@ t.test('a peer reports seeds that do not answer, until one does', async (t) => {
   await world.run(20_000)
   t.match(log.warnings, [/no seed answers, so this peer is alone: 127.0.0.1:9000 \(nothing listens there\); check/])
   t.match(unknown.log.warnings, [/app.internal:9000 \(DNS gives no address for the name\)/])
-  t.match(empty.log.warnings, [/the seed function lists no address, so this peer is alone; let it list/])
+  t.match(empty.log.warnings, [/the seed function lists no address, so this peer is alone; make it return/])
   t.strictSame(single.log.warnings, [], 'a name that lists only this peer is a cluster of one')
   t.match(log.foundings, [/has founded a cluster: no answer from 127.0.0.1:9000, which it keeps trying/])
   member(world, 9_000)
