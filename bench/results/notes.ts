@@ -41,7 +41,7 @@ export const sets: Note = {
     'members in 4 processes, and the warm-up is 2,000 writes. Each sample is the median of six writes, so it ' +
     'excludes the very first one, for which Moleculer has to open connections.',
   tradeOff:
-    "The extra latency is almost all overhead. Storing the value accounts for only a few percent of a receiver's " +
+    "The extra latency is almost all overhead. Storing the value accounts for only a small part of a receiver's " +
     'CPU time, and the rest is spread over code that runs too rarely for V8 to optimize it.',
 }
 
@@ -65,7 +65,7 @@ export const map: Note = {
     "so telepathine's heartbeats also slow down the Redis clients.",
   tradeOff:
     'The extra latency is almost all overhead from unoptimized code. Each process keeps a copy of the map, but ' +
-    'storing an entry takes only about 25 µs.',
+    'storing an entry is a small part of the cost.',
 }
 
 export const initialSync: Note = {

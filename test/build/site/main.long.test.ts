@@ -119,10 +119,10 @@ t.test('in Chromium', withoutChromium, async (t) => {
       await page.click('#tsd-search-trigger')
       const wanted = {
         'service discovery': 'docs/shared.html#service-discovery',
-        'who is online': 'docs/shared.html#who-is-online-count-users',
+        'who is online': 'docs/shared.html#counting-online-users',
         getRemoteKeys: 'classes/telepathine.Telepathine.html#getremotekeys',
-        'key:expired': 'docs/state.html#keeping-a-copy',
-        '--legacy': 'docs/migrating.html#disruptor',
+        'key:expired': 'docs/state.html#mirroring-keys',
+        '--legacy': 'docs/migrating.html#differences-from-disruptor',
       }
       for (const [query, url] of Object.entries(wanted)) {
         await page.fill('#tsd-search-input', query)
