@@ -12,7 +12,7 @@ import { outsideHandler } from '../work/server/handler.js'
 import type { WithdrawOptions } from '../work/types.js'
 import type { EntityStats } from '../work/routing/entity-stats.js'
 import { Calls } from './client/calls.js'
-import { Listener, type ClientParts } from './client/listener.js'
+import { Listener, type ClientDeps } from './client/listener.js'
 import { Routes } from './client/routes.js'
 import { callOwner, listKeys } from './client/stored-states.js'
 import { type Definition, definitionOf } from './definition.js'
@@ -47,7 +47,7 @@ const noStats: EntityStats = Object.freeze({ open: 0, waiting: 0, listeners: 0, 
 export class Entities<Methods = EntityMethods, Event = unknown> {
   readonly #work: DispatcherParts
   readonly #definition: Definition
-  readonly #client: ClientParts
+  readonly #client: ClientDeps
   readonly #steps: Dependent = {
     hasWork: () => this.#isBusy(),
     retire: () => this.#host?.retireIfReplaceable(),

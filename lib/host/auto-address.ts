@@ -20,7 +20,7 @@ const triesMax = 16
 const linkLocal = /^(?:169\.254\.|fe[89ab].:)/
 
 /** What {@link findOwnAddress} uses. */
-export interface OwnAddressParts {
+export interface OwnAddressDeps {
   readonly seeds: SeedAddresses
   readonly transport: Pick<Transport, 'addressesOf'>
   readonly clock: Clock
@@ -38,23 +38,23 @@ export interface OwnAddressParts {
  *
  * @throws TelepathineError `ERR_ADDRESS` if there is none in time, `ERR_STOPPED` if `signal` aborts
  */
-export async function findOwnAddress(parts: OwnAddressParts): Promise<string> {
-  const { seeds, clock, bind, local = localAddresses } = parts
+export async function findOwnAddress(deps: OwnAddressDeps): Promise<string> {
+  const { seeds, clock, bind, local = localAddresses } = deps
   if (familyOf(bind) !== 0 && !isUnspecified(bind)) return bind
   const fits = (host: string): boolean => !linkLocal.test(host) && (bind !== '0.0.0.0' || familyOf(host) === 4)
   const giveUpAt = clock.now() + (seeds.hasFunction || seeds.all().length > 0 ? patienceMs : 0)
   for (;;) {
     const listing: Listing = { addresses: [], source: undefined, problem: undefined }
-    const isDone = list(parts, listing)
-    const hasEnded = await waitFor(parts, lookEveryMs, isDone)
+    const isDone = list(deps, listing)
+    const hasEnded = await waitFor(deps, lookEveryMs, isDone)
     // One silent name server must not hold up the start, but a slow seed may be the only one.
-    if (!hasEnded && listing.addresses.length === 0) await waitFor(parts, giveUpAt - clock.now(), isDone)
+    if (!hasEnded && listing.addresses.length === 0) await waitFor(deps, giveUpAt - clock.now(), isDone)
     const own = local.all().filter(fits)
     const found = await choose(
       listing.addresses.filter(({ host }) => fits(host)),
       listing.source !== undefined && fits(listing.source) ? listing.source : undefined,
       own,
-      parts.port,
+      deps.port,
       local,
     )
     if (found !== undefined && fits(found)) {
@@ -62,7 +62,7 @@ export async function findOwnAddress(parts: OwnAddressParts): Promise<string> {
       return found
     }
     if (clock.now() >= giveUpAt) throw notFound(listing, own)
-    await waitFor(parts, retryMs, new Promise(() => undefined))
+    await waitFor(deps, retryMs, new Promise(() => undefined))
   }
 }
 
@@ -74,7 +74,7 @@ interface Listing {
   problem: string | undefined
 }
 
-async function list({ seeds, transport }: OwnAddressParts, listing: Listing): Promise<void> {
+async function list({ seeds, transport }: OwnAddressDeps, listing: Listing): Promise<void> {
   const resolve = async (given: readonly string[]): Promise<void> => {
     const names: Address[] = []
     for (const target of given.map((address) => seeds.targetOf(address))) {
@@ -130,7 +130,7 @@ async function choose(
 }
 
 /** Waits for `done`, at most `ms`. Returns whether it came. */
-async function waitFor({ clock, signal }: OwnAddressParts, ms: number, done: Promise<void>): Promise<boolean> {
+async function waitFor({ clock, signal }: OwnAddressDeps, ms: number, done: Promise<void>): Promise<boolean> {
   // No socket is open yet, and the clock's timers let the process end.
   const timers = clock === systemClock ? keepingAlive(clock) : clock
   const hasCome = await within(

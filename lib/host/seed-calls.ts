@@ -14,7 +14,7 @@ const unlistedCallsMin = 3
 const leaseMs = 10_000
 
 /** What {@link SeedCalls} use of their host. */
-export interface SeedCallParts {
+export interface SeedCallDeps {
   /** Name of the peer. */
   readonly name: string
   readonly seeds: SeedAddresses
@@ -34,7 +34,7 @@ export class SeedCalls {
   result: SeedResult = 'failed'
   /** Whether the peer stops. The queue behind the function may be closed by then, so a failure is not reported. */
   isStopping = false
-  readonly #parts: SeedCallParts
+  readonly #deps: SeedCallDeps
   /** The pending call of the seed function, and the number of regular calls that were skipped for it. */
   #call: { looks: number; isOutdated: boolean } | undefined
   /** Calls in a row whose queue has not listed this peer. */
@@ -50,12 +50,12 @@ export class SeedCalls {
   #cancelRetry: (() => void) | undefined
   #cancelTimer: (() => void) | undefined
 
-  constructor(parts: SeedCallParts) {
-    this.#parts = parts
+  constructor(deps: SeedCallDeps) {
+    this.#deps = deps
   }
 
   start(): void {
-    this.#cancelTimer = this.#parts.clock.after(lookEveryMs, () => this.start())
+    this.#cancelTimer = this.#deps.clock.after(lookEveryMs, () => this.start())
     if (this.#call !== undefined && ++this.#call.looks < looksMax) return
     const isOverdue = this.#call !== undefined
     void this.#look()
@@ -75,7 +75,7 @@ export class SeedCalls {
     this.#stopListening?.()
     this.#cancelTimer?.()
     this.#cancelRetry?.()
-    if (this.#call === undefined) this.#parts.busy(false)
+    if (this.#call === undefined) this.#deps.busy(false)
   }
 
   stop(): void {
@@ -84,10 +84,10 @@ export class SeedCalls {
   }
 
   async #look(): Promise<void> {
-    const { name, seeds, clock } = this.#parts
+    const { name, seeds, clock } = this.#deps
     const call = (this.#call = { looks: 0, isOutdated: false })
     this.#cancelRetry?.()
-    this.#parts.busy(!this.#hasListed)
+    this.#deps.busy(!this.#hasListed)
     const hints: SeedHint[] = []
     this.#stopListening?.()
     this.#stopListening = onSeedHint((hint) => hints.push(hint))
@@ -97,7 +97,7 @@ export class SeedCalls {
     this.#stopListening()
     this.#call = undefined
     this.#hasListed ||= Array.isArray(outcome)
-    this.#parts.busy(!this.#hasListed && !this.#isFinishing)
+    this.#deps.busy(!this.#hasListed && !this.#isFinishing)
     if (call.isOutdated) this.refresh()
     else if (!this.#hasListed && !this.#isFinishing && this.#retryMs < lookEveryMs / 2) {
       this.#cancelRetry = clock.after(this.#retryMs, () => this.refresh())
@@ -113,7 +113,7 @@ export class SeedCalls {
     else if (calledAt > this.#sharedSince + leaseMs) this.result = 'shared'
     else this.result = outcome.length + hints.length > 0 ? 'addresses' : 'empty'
     this.listed = outcome.filter((address) => !seeds.isOwn(address, name))
-    return this.#parts.found(this.listed)
+    return this.#deps.found(this.listed)
   }
 
   #fail(cause: unknown): void {
@@ -122,7 +122,7 @@ export class SeedCalls {
     this.#unlistedCalls = 0
     if (this.#hasFailed) return
     this.#hasFailed = true
-    this.#parts.failed(functionFailure(cause))
+    this.#deps.failed(functionFailure(cause))
   }
 }
 

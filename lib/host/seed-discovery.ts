@@ -9,7 +9,7 @@ import { SeedCalls } from './seed-calls.js'
 import { SeedLookups } from './seed-lookups.js'
 
 /** What a {@link SeedDiscovery} uses of its host. */
-interface SeedDiscoveryParts {
+interface SeedDiscoveryDeps {
   readonly gossip: Gossip
   readonly transport: Transport
   readonly clock: Clock
@@ -22,26 +22,26 @@ interface SeedDiscoveryParts {
 
 /** Supplies the gossip machine with addresses to join through: the given seeds, and those of DNS or a function. */
 export class SeedDiscovery {
-  readonly #parts: SeedDiscoveryParts
+  readonly #deps: SeedDiscoveryDeps
   readonly #seeds: SeedAddresses
   /** Set while the peer runs. */
   #lookups: SeedLookups | undefined
   #calls: SeedCalls | undefined
 
-  constructor(parts: SeedDiscoveryParts) {
-    this.#parts = parts
-    this.#seeds = new SeedAddresses(parts.addressMap)
+  constructor(deps: SeedDiscoveryDeps) {
+    this.#deps = deps
+    this.#seeds = new SeedAddresses(deps.addressMap)
   }
 
   /** Sets the seeds that the peer was made with. */
   give(seeds: readonly string[] | SeedFunction): void {
     this.#seeds.give(seeds)
-    if (this.#seeds.hasFunction) this.#parts.gossip.seeds.expectFunction()
+    if (this.#seeds.hasFunction) this.#deps.gossip.seeds.expectFunction()
   }
 
   /** Adds a seed of the peer `name`. Returns false if it is its own address, or that of a known peer. */
   add(seed: unknown, name: string): boolean {
-    const { gossip, clock } = this.#parts
+    const { gossip, clock } = this.#deps
     const address = this.#seeds.add(seed)
     if (this.#seeds.isOwn(address, name)) return false
     this.#lookups?.follow(address)
@@ -51,19 +51,19 @@ export class SeedDiscovery {
     if (!isRunning) return true
     // A stopped peer is dialled too, because it may have restarted without knowing any other peer.
     const added = gossip.seeds.add(address, 'added', clock.now())
-    this.#parts.kick()
+    this.#deps.kick()
     return added && state === undefined
   }
 
   /** See {@link findOwnAddress}. */
   findOwnAddress(bind: string, port: number, signal: AbortSignal): Promise<string> {
-    const { transport, clock } = this.#parts
+    const { transport, clock } = this.#deps
     return findOwnAddress({ seeds: this.#seeds, transport, clock, bind, port, signal })
   }
 
   /** The machine has started as `name`. It joins through the seeds, and through the peers of a former incarnation. */
   start(name: string, knownPeers: readonly string[]): void {
-    const { gossip, transport, clock } = this.#parts
+    const { gossip, transport, clock } = this.#deps
     const seeds = this.#seeds
     for (const seed of new Set([...seeds.of(name), ...knownPeers]))
       gossip.seeds.add(seed, seeds.isGiven(seed) ? 'given' : 'added')
@@ -74,7 +74,7 @@ export class SeedDiscovery {
     }
     const found = (seed: string, addresses: readonly string[]): void => {
       gossip.seeds.list(seed, addresses, clock.now())
-      this.#parts.kick()
+      this.#deps.kick()
     }
     this.#lookups = new SeedLookups({
       name,
@@ -94,7 +94,7 @@ export class SeedDiscovery {
       clock,
       busy: (isBusy) => setBusy('function', isBusy),
       found: (addresses) => found(functionSeed, addresses),
-      failed: (error) => this.#parts.failed(error),
+      failed: (error) => this.#deps.failed(error),
     })
     this.#calls.start()
   }
@@ -123,12 +123,12 @@ export class SeedDiscovery {
 
   /** Addresses to join through, except the own. They include those that the seed function lists. */
   addresses(): string[] {
-    return [...new Set([...this.#seeds.of(this.#parts.gossip.view.name), ...(this.#calls?.listed ?? [])])]
+    return [...new Set([...this.#seeds.of(this.#deps.gossip.view.name), ...(this.#calls?.listed ?? [])])]
   }
 
   /** The addresses that a seed stands for: those of its host name, otherwise the seed itself. */
   addressesOf(seed: string): readonly string[] {
-    const isPeer = this.#parts.gossip.view.peer(seed) !== undefined
+    const isPeer = this.#deps.gossip.view.peer(seed) !== undefined
     return isPeer ? [seed] : (this.#lookups?.addressesOf(seed) ?? [seed])
   }
 
@@ -158,6 +158,6 @@ export class SeedDiscovery {
 
   /** Whether an address leads to this peer, as its name or a dial shows. */
   isOwn(address: string, name: string): boolean {
-    return this.#seeds.isOwn(address, name) || this.#parts.transport.leadsHere?.(address) === true
+    return this.#seeds.isOwn(address, name) || this.#deps.transport.leadsHere?.(address) === true
   }
 }

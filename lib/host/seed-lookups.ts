@@ -16,7 +16,7 @@ const missingEveryMs = 1_000
 export const retryMs = 100
 
 /** What {@link SeedLookups} use of their host. */
-export interface SeedLookupParts {
+export interface SeedLookupDeps {
   /** Name of the peer. */
   readonly name: string
   readonly seeds: SeedAddresses
@@ -34,7 +34,7 @@ export interface SeedLookupParts {
 
 /** Looks up the host names among the seeds at regular intervals, for one incarnation. A failure changes nothing. */
 export class SeedLookups {
-  readonly #parts: SeedLookupParts
+  readonly #deps: SeedLookupDeps
   /** Seeds with a look-up in progress. */
   readonly #pending = new Set<string>()
   /** Seeds that have listed an address, with their latest addresses. */
@@ -46,17 +46,17 @@ export class SeedLookups {
   #isFinishing = false
   #isStopped = false
 
-  constructor(parts: SeedLookupParts) {
-    this.#parts = parts
+  constructor(deps: SeedLookupDeps) {
+    this.#deps = deps
   }
 
   /** Looks up a seed if its host is a name, now and from now on. */
   follow(seed: string): void {
-    const { seeds, transport, clock } = this.#parts
+    const { seeds, transport, clock } = this.#deps
     const target = seeds.hostNameOf(seed)
     if (target === undefined || transport.addressesOf === undefined || this.#isFinishing) return
     this.#cancelTimer ??= clock.after(missingEveryMs, () => this.#lookAgain())
-    if (!this.#pending.has(seed) && !this.#parts.isLive(seed)) void this.#lookUp(seed, target.host, target.port)
+    if (!this.#pending.has(seed) && !this.#deps.isLive(seed)) void this.#lookUp(seed, target.host, target.port)
   }
 
   /** The latest addresses of a seed's host name. Undefined if it is not looked up. */
@@ -65,10 +65,10 @@ export class SeedLookups {
   }
 
   #lookAgain(): void {
-    const { name, seeds, clock } = this.#parts
+    const { name, seeds, clock } = this.#deps
     this.#cancelTimer = clock.after(missingEveryMs, () => this.#lookAgain())
     this.#sinceLookMs = (this.#sinceLookMs + missingEveryMs) % lookEveryMs
-    const isAlive = (address: string): boolean => this.#parts.isJoined(address) || seeds.isOwn(address, name)
+    const isAlive = (address: string): boolean => this.#deps.isJoined(address) || seeds.isOwn(address, name)
     for (const seed of seeds.of(name)) {
       if (this.#sinceLookMs === 0 || this.#listed.get(seed)?.some(isAlive) !== true) this.follow(seed)
     }
@@ -89,12 +89,12 @@ export class SeedLookups {
 
   #reportBusy(): void {
     const isAwaited = (seed: string): boolean => !this.#isFinishing || this.#pending.has(seed)
-    if (!this.#isStopped) this.#parts.busy([...this.#unlisted.keys()].some(isAwaited))
+    if (!this.#isStopped) this.#deps.busy([...this.#unlisted.keys()].some(isAwaited))
   }
 
   /** @param pauseMs the pause before a retry, if this look-up fails and the name has never listed an address */
   async #lookUp(seed: string, host: string, port: number, pauseMs = retryMs): Promise<void> {
-    const { name, seeds, transport, clock } = this.#parts
+    const { name, seeds, transport, clock } = this.#deps
     let addresses: string[] | undefined
     const isFirst = !this.#listed.has(seed) && !this.#unlisted.has(seed)
     if (isFirst) this.#unlisted.set(seed, undefined)
@@ -119,6 +119,6 @@ export class SeedLookups {
     const listed = addresses.map((each) => (seeds.isOwn(each, name) ? name : each))
     // A peer with a host name does not know its own address, which may be any of several.
     if (listed.length > 1 && isIP(parseAddress(name).host) === 0) listed.push(name)
-    if (!this.#isStopped) this.#parts.found(seed, listed)
+    if (!this.#isStopped) this.#deps.found(seed, listed)
   }
 }

@@ -5,7 +5,7 @@ import type { Transport } from '../net/transport.js'
 import { UnsentWrites } from './unsent-writes.js'
 
 /** What an {@link UnsentLog} uses of its host. */
-interface UnsentLogParts {
+interface UnsentLogDeps {
   readonly gossip: Gossip
   readonly transport: Transport
   readonly clock: Clock
@@ -16,10 +16,10 @@ interface UnsentLogParts {
 export class UnsentLog {
   readonly events: UnsentWrites
   readonly #writes: UnsentWrites
-  readonly #parts: UnsentLogParts
+  readonly #deps: UnsentLogDeps
 
-  constructor(parts: UnsentLogParts) {
-    const { gossip, transport } = (this.#parts = parts)
+  constructor(deps: UnsentLogDeps) {
+    const { gossip, transport } = (this.#deps = deps)
     this.events = new UnsentWrites(gossip.view, transport, () => gossip.lastWrites.eventVersion)
     this.#writes = new UnsentWrites(gossip.view, transport, () => gossip.lastWrites.losableVersion)
   }
@@ -42,7 +42,7 @@ export class UnsentLog {
    * @param exiting the peers of this process. They read nothing any more.
    */
   flushAtExit(exiting: ReadonlySet<string>): 'events' | 'writes' | undefined {
-    const { gossip, transport, clock, links } = this.#parts
+    const { gossip, transport, clock, links } = this.#deps
     if (transport.flushAtExit === undefined) return this.#markForExit()()
     if (gossip.view.peers('live').every((peer) => exiting.has(peer))) return undefined
     for (const peer of exiting) links.drop(peer)

@@ -192,7 +192,7 @@ const mark = '\0p'
 const returnMs = 1_000
 
 /** What {@link Tracked} uses of its peer. */
-export interface TrackedParts {
+export interface TrackedDeps {
   readonly gossip: Pick<Gossip, 'view' | 'set' | 'delete'>
   /** Name of this peer. */
   name(): string
@@ -223,7 +223,7 @@ interface PeerEntries extends Stay {
 export class Tracked {
   /** How many stays have ended with entries. */
   endedStays = 0
-  readonly #parts: TrackedParts
+  readonly #deps: TrackedDeps
   readonly #own: PeerEntries = { peer: '', isOver: false, entries: new Map() }
   /** The other live peers. */
   readonly #live = new Map<string, PeerEntries>()
@@ -233,8 +233,8 @@ export class Tracked {
   #cancelSlice: (() => void) | undefined
   #count = 0
 
-  constructor(parts: TrackedParts) {
-    this.#parts = parts
+  constructor(deps: TrackedDeps) {
+    this.#deps = deps
   }
 
   /** Number of valid entries. */
@@ -245,14 +245,14 @@ export class Tracked {
   }
 
   track(list: string, name: string, value: BorrowedBytes): () => void {
-    const { gossip } = this.#parts
+    const { gossip } = this.#deps
     const key = `${mark}${list}\0${name}\0${++this.#count}`
-    gossip.set(key, value, undefined, this.#parts.now())
-    this.#parts.wrote()
+    gossip.set(key, value, undefined, this.#deps.now())
+    this.#deps.wrote()
     this.#join(this.#own, key, value)
     return () => {
-      if (!gossip.delete(key, this.#parts.now())) return
-      this.#parts.wrote()
+      if (!gossip.delete(key, this.#deps.now())) return
+      this.#deps.wrote()
       this.#leave(this.#own, key)
     }
   }
@@ -314,11 +314,11 @@ export class Tracked {
     const known = [...(this.#keys.get(peer) ?? [])]
     if (known.length === 0) return
     stay.cancelReturn?.()
-    stay.cancelReturn = this.#parts.after(returnMs, () => this.#add(this.#joinAll(stay, known), peer))
+    stay.cancelReturn = this.#deps.after(returnMs, () => this.#add(this.#joinAll(stay, known), peer))
   }
 
   *#joinAll(stay: PeerEntries, keys: readonly string[]): Steps {
-    const { gossip, now } = this.#parts
+    const { gossip, now } = this.#deps
     for (const key of keys) {
       const value = gossip.view.get(stay.peer, key, now())?.value
       if (value !== undefined) this.#join(stay, key, value)
@@ -346,14 +346,14 @@ export class Tracked {
 
   #add(steps: Steps, peer: string): void {
     this.#slices.add(steps, peer)
-    this.#cancelSlice ??= this.#parts.after(0, this.#runSlice)
+    this.#cancelSlice ??= this.#deps.after(0, this.#runSlice)
   }
 
   readonly #runSlice = (): void => {
     const wasIdle = this.#slices.isIdle
     this.#slices.run()
     // A last slice without work leaves all its steps to the next task.
-    this.#cancelSlice = wasIdle ? undefined : this.#parts.after(0, this.#runSlice)
+    this.#cancelSlice = wasIdle ? undefined : this.#deps.after(0, this.#runSlice)
   }
 
   #join(stay: PeerEntries, key: string, value: BorrowedBytes): void {
@@ -361,10 +361,10 @@ export class Tracked {
     if (stay.isOver || entries.has(key)) return
     const place = placeOf(key)
     if (place === undefined) return
-    const meta = this.#parts.decode(peer, value)
-    const entry = stay === this.#own ? ownEntry(this.#parts, meta) : { peer, meta }
+    const meta = this.#deps.decode(peer, value)
+    const entry = stay === this.#own ? ownEntry(this.#deps, meta) : { peer, meta }
     entries.set(key, entry)
-    this.#parts.list(place.list).joined(place.name, entry, stay)
+    this.#deps.list(place.list).joined(place.name, entry, stay)
   }
 
   #leave({ entries }: PeerEntries, key: string): void {
@@ -372,7 +372,7 @@ export class Tracked {
     if (entry === undefined) return
     entries.delete(key)
     const { list, name } = placeOf(key) as Place
-    this.#parts.list(list).left(name, entry)
+    this.#deps.list(list).left(name, entry)
   }
 }
 
@@ -390,7 +390,7 @@ function placeOf(key: string): Place | undefined {
 }
 
 /** The own name is final once the peer has started. */
-function ownEntry(owner: Pick<TrackedParts, 'name'>, meta: unknown): PresenceEntry {
+function ownEntry(owner: Pick<TrackedDeps, 'name'>, meta: unknown): PresenceEntry {
   return {
     get peer() {
       return owner.name()

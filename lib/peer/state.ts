@@ -19,7 +19,7 @@ export interface Held {
 }
 
 /** Sources of the state. */
-export interface StateParts {
+export interface StateDeps {
   readonly view: GossipView
   readonly clock: Clock
   readonly metadata: unknown
@@ -39,26 +39,26 @@ export class ClusterState {
   readonly view: GossipView
   /** The option `metadata` of this peer. */
   readonly metadata: unknown
-  readonly seeds: StateParts['seeds']
+  readonly seeds: StateDeps['seeds']
   readonly refusals: SeedRefusals
-  readonly #parts: StateParts
+  readonly #deps: StateDeps
 
-  constructor(parts: StateParts) {
-    this.view = parts.view
-    this.metadata = parts.metadata
-    this.seeds = parts.seeds
-    this.refusals = parts.refusals
-    this.#parts = parts
+  constructor(deps: StateDeps) {
+    this.view = deps.view
+    this.metadata = deps.metadata
+    this.seeds = deps.seeds
+    this.refusals = deps.refusals
+    this.#deps = deps
   }
 
   /** Like `view.peer`, with the measurements that take the time. */
   detail(peer: string): PeerView | undefined {
-    return this.view.peer(peer, this.#parts.clock.now())
+    return this.view.peer(peer, this.#deps.clock.now())
   }
 
   /** The latest suspicions and their refutations; `at` is unix time in milliseconds. */
   membershipMessages(): MembershipMessage[] {
-    const { view, clock } = this.#parts
+    const { view, clock } = this.#deps
     const now = clock.now()
     const offset = clock.wall() - now
     return view.membershipMessages(now).map((message) => ({ ...message, at: Math.round(message.at + offset) }))
@@ -66,7 +66,7 @@ export class ClusterState {
 
   /** The keys of a peer. */
   keys(peer: string): string[] {
-    const { view, clock } = this.#parts
+    const { view, clock } = this.#deps
     const keys: string[] = []
     for (const stored of view.keys(peer, clock.now())) {
       const key = userKey(stored)
@@ -80,20 +80,20 @@ export class ClusterState {
    * none comes twice. Undefined stands for an entry that is left out, so that the reader can bound its work.
    */
   *walkKeys(peer: string): Iterable<string | undefined> {
-    const { view, clock } = this.#parts
+    const { view, clock } = this.#deps
     for (const key of view.walkKeys(peer, clock.now())) yield key === undefined ? key : userKey(key)
   }
 
   /** The value of a peer's key; undefined for an unknown peer or key. */
   read(peer: string, key: string): unknown {
-    const { view, clock } = this.#parts
+    const { view, clock } = this.#deps
     const found = view.get(peer, storedKey(key), clock.now())
     return found && this.#valueOf(peer, found.value)
   }
 
   /** A key of a peer; its value is decoded if it takes at most `bytesMax`. */
   held(peer: string, key: string, bytesMax = Infinity): Held | undefined {
-    const { view, clock } = this.#parts
+    const { view, clock } = this.#deps
     const found = view.get(peer, storedKey(key), clock.now())
     if (!found) return undefined
     const { value, version, deadline } = found
@@ -109,7 +109,7 @@ export class ClusterState {
     try {
       return decodeValue(bytes, start)
     } catch (error) {
-      this.#parts.rejected(peer, (error as Error).message, 'malformed')
+      this.#deps.rejected(peer, (error as Error).message, 'malformed')
       return undecodable
     }
   }
@@ -118,7 +118,7 @@ export class ClusterState {
   unixTime(deadline: number): number
   unixTime(deadline: number | undefined): number | undefined
   unixTime(deadline: number | undefined): number | undefined {
-    const { clock } = this.#parts
+    const { clock } = this.#deps
     return deadline === undefined ? undefined : Math.round(clock.wall() + deadline - clock.now())
   }
 

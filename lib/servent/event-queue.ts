@@ -13,7 +13,7 @@ const eventOverheadBytes = 32
 const closeMs = 10_000
 
 /** What an {@link EventQueue} needs. */
-export interface EventQueueParts {
+export interface EventQueueDeps {
   /** The name of the peer. */
   readonly name: string
   readonly clock: Clock
@@ -29,20 +29,20 @@ export interface EventQueueParts {
  * meanwhile form the next one. That keeps them in order. Each event is either confirmed or reported.
  */
 export class EventQueue {
-  readonly #parts: EventQueueParts
+  readonly #deps: EventQueueDeps
   readonly #buffer = new SendBuffer({ bytesMax: queueBytesMax, overheadBytes: eventOverheadBytes })
   #isSending = false
   #isPeerGone = false
 
-  constructor(parts: EventQueueParts) {
-    this.#parts = parts
+  constructor(deps: EventQueueDeps) {
+    this.#deps = deps
   }
 
   /** Adds an event, whose bytes must not change. Reports it and returns false if the queue is full. */
   add(event: Uint8Array): boolean {
     if (!this.#buffer.share([event])) {
-      const message = `too many events for ${this.#parts.name}: an event was lost`
-      this.#parts.failed(new TelepathineError('ERR_OVERLOAD', message), [event])
+      const message = `too many events for ${this.#deps.name}: an event was lost`
+      this.#deps.failed(new TelepathineError('ERR_OVERLOAD', message), [event])
       return false
     }
     if (!this.#isSending) void this.#send()
@@ -56,12 +56,12 @@ export class EventQueue {
 
   /** Resolves when the present events are confirmed or reported, after 10 s at most. Undefined if there are none. */
   flushed(ms = closeMs): Promise<void> | undefined {
-    return this.#buffer.isEmpty ? undefined : this.#buffer.flushed(this.#parts.clock, ms)
+    return this.#buffer.isEmpty ? undefined : this.#buffer.flushed(this.#deps.clock, ms)
   }
 
   /** Resolves when each event is confirmed or reported, after 10 s at most. */
   async close(): Promise<void> {
-    await this.#buffer.flushed(this.#parts.clock, closeMs)
+    await this.#buffer.flushed(this.#deps.clock, closeMs)
     this.#giveUp('ERR_TIMEOUT', `did not answer within ${closeMs} ms`)
   }
 
@@ -70,18 +70,18 @@ export class EventQueue {
     // Events emitted in the same turn go into the first batch.
     await Promise.resolve()
     while (this.#buffer.hasUnsent && !this.#isPeerGone) {
-      const recovery = this.#parts.stalls.recovery()
+      const recovery = this.#deps.stalls.recovery()
       if (recovery !== undefined) {
         await recovery
         continue
       }
       const batch = this.#buffer.nextBatch(batchBytesMax)
       try {
-        await this.#parts.send(batch)
+        await this.#deps.send(batch)
         this.#buffer.acknowledge(batch.length)
       } catch (error) {
         const lost = this.#buffer.takeSent()
-        if (lost.length > 0) this.#parts.failed(error, lost)
+        if (lost.length > 0) this.#deps.failed(error, lost)
       }
     }
     this.#isSending = false
@@ -91,7 +91,7 @@ export class EventQueue {
   #giveUp(code: 'ERR_TIMEOUT' | 'ERR_PEER_LOST', why: string): void {
     const lost = this.#buffer.takeAll()
     if (lost.length === 0) return
-    const message = `${lost.length} events may not have arrived: ${this.#parts.name} ${why}`
-    this.#parts.failed(new TelepathineError(code, message), lost)
+    const message = `${lost.length} events may not have arrived: ${this.#deps.name} ${why}`
+    this.#deps.failed(new TelepathineError(code, message), lost)
   }
 }

@@ -1,6 +1,6 @@
 import { CallError, RemoteError } from '../work/index.js'
 import { type Methods, MethodError, methodCodes } from './methods.js'
-import { type InvokeCallback, type Method, Reply, type ReplyParts } from './peer.js'
+import { type InvokeCallback, type Method, Reply, type ReplyDeps } from './peer.js'
 import { attempt } from './safely.js'
 import { uid } from './uid.js'
 
@@ -26,7 +26,7 @@ export async function invoke(
 }
 
 /** What {@link serveInvocation} needs from its servent. */
-export interface ServedParts extends Pick<ReplyParts, 'peer' | 'broadcast'> {
+export interface ServedDeps extends Pick<ReplyDeps, 'peer' | 'broadcast'> {
   /** Searched in this order. */
   readonly methods: readonly Methods<Method>[]
   /** Reports an error that can no longer be sent as the answer. */
@@ -34,7 +34,7 @@ export interface ServedParts extends Pick<ReplyParts, 'peer' | 'broadcast'> {
 }
 
 /** Runs an invoked method and resolves with its reply. The request comes from the network and is checked first. */
-export function serveInvocation(request: readonly unknown[], parts: ServedParts): Promise<unknown> {
+export function serveInvocation(request: readonly unknown[], deps: ServedDeps): Promise<unknown> {
   const [id, name, params] = request
   return new Promise((resolve, reject) => {
     const refuse = (message: string, code: number): void => reject(Object.assign(new Error(message), { code }))
@@ -43,15 +43,15 @@ export function serveInvocation(request: readonly unknown[], parts: ServedParts)
     }
     if (!Array.isArray(params)) return refuse('Invalid params.', methodCodes.invalidParams)
     const method =
-      parts.methods.map((each) => each.find(name)).find((found) => found !== undefined) ??
-      (name === 'list' ? listOf(['list', ...parts.methods.flatMap((each) => each.names())]) : undefined)
+      deps.methods.map((each) => each.find(name)).find((found) => found !== undefined) ??
+      (name === 'list' ? listOf(['list', ...deps.methods.flatMap((each) => each.names())]) : undefined)
     if (method === undefined) return refuse('Method not found.', methodCodes.notFound)
-    const { peer, broadcast } = parts
+    const { peer, broadcast } = deps
     const reply = new Reply({ id, method: name, params, peer, broadcast, resolve, reject })
     attempt(
       () => Reflect.apply(method, reply, params),
       (thrown) => {
-        if (!reply.fail(thrown)) parts.failed(thrown)
+        if (!reply.fail(thrown)) deps.failed(thrown)
       },
     )
   })

@@ -27,7 +27,7 @@ export interface JobEvents<T = unknown> {
 export type Outcome = GatherOutcome<readonly unknown[]>
 
 /** What a job needs from its worker. */
-export interface JobParts {
+export interface JobDeps {
   ask(params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void): Promise<readonly Missing[]>
   /** Reports an exception in a listener. */
   failed(error: unknown): void
@@ -37,15 +37,15 @@ export interface JobParts {
 export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends EventEmitter<JobEvents<T>> {
   /** The job's unique ID, made up of 24 uppercase hexadecimal digits. */
   readonly id: string = uid()
-  readonly #parts: JobParts
+  readonly #deps: JobDeps
   #ttlMs = Infinity
   #isRun = false
   #missing: readonly Missing[] = []
 
   /** @internal */
-  constructor(parts: JobParts) {
+  constructor(deps: JobDeps) {
     super()
-    this.#parts = parts
+    this.#deps = deps
   }
 
   /** The nodes that didn't respond, each with an error code. The list is complete once `end` is emitted. */
@@ -90,7 +90,7 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
 
   async #run(params: readonly unknown[]): Promise<void> {
     try {
-      this.#missing = await this.#parts.ask(params, this.#ttlMs, ({ error, value }) => {
+      this.#missing = await this.#deps.ask(params, this.#ttlMs, ({ error, value }) => {
         if (error !== undefined) this.#emitError(error)
         else if (value.length > 0) this.#emit('data', value[0])
       })
@@ -107,7 +107,7 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
   }
 
   #emit(event: keyof JobEvents, ...values: readonly unknown[]): boolean {
-    return emitSafely(this, event, values, (error) => this.#parts.failed(error))
+    return emitSafely(this, event, values, (error) => this.#deps.failed(error))
   }
 
   #checkNotRun(what: string): void {

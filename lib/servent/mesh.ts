@@ -11,7 +11,7 @@ import type { Telepathine } from '../telepathine.js'
 import { type Call, Dispatcher, type Missing } from '../work/index.js'
 import { readEvent } from './event.js'
 import { EventQueue } from './event-queue.js'
-import { Peer, type PeerParts } from './peer.js'
+import { Peer, type PeerDeps } from './peer.js'
 import type { Outcome } from './job.js'
 import { JoinWait } from './join-wait.js'
 import { snapshot } from './snapshot.js'
@@ -33,7 +33,7 @@ const discoveryMs = 5_000
 /** Handles the events of a {@link ServentMesh}, and answers its calls. */
 export interface MeshHandlers {
   readonly id: string
-  readonly peerParts: PeerParts
+  readonly peerDeps: PeerDeps
   discovered(peer: Peer): void
   gone(peer: Peer): void
   /** A peer emitted an event. */
@@ -237,7 +237,7 @@ export class ServentMesh {
     if (known?.id === id) return
     if (known !== undefined) this.#drop(known)
     if (id === undefined) return
-    const peer = new Peer(id, name, parseAddress(name), this.#handlers.peerParts)
+    const peer = new Peer(id, name, parseAddress(name), this.#handlers.peerDeps)
     this.#peers.set(name, peer)
     log('%s discovered %s (%s)', this.telepathine.name, name, id)
     this.#handlers.discovered(peer)

@@ -22,7 +22,7 @@ export type Invoke = (
 ) => Promise<unknown>
 
 /** What a peer needs from its servent. */
-export interface PeerParts {
+export interface PeerDeps {
   emit(peer: Peer, event: string, args: readonly unknown[]): boolean
   invoke: Invoke
   remove(peer: Peer): void
@@ -48,16 +48,16 @@ export class Peer extends EventEmitter {
   readonly port: number
   /** @internal Methods exposed to this peer alone. */
   readonly methods = new Methods<Method>()
-  readonly #parts: PeerParts
+  readonly #deps: PeerDeps
 
   /** @internal */
-  constructor(id: string, name: string, { host, port }: { host: string; port: number }, parts: PeerParts) {
+  constructor(id: string, name: string, { host, port }: { host: string; port: number }, deps: PeerDeps) {
     super()
     this.id = id
     this.name = name
     this.host = host
     this.port = port
-    this.#parts = parts
+    this.#deps = deps
   }
 
   /**
@@ -70,7 +70,7 @@ export class Peer extends EventEmitter {
    */
   override emit(event: string | symbol, ...args: unknown[]): boolean {
     if (event === 'newListener' || event === 'removeListener') return super.emit(event, ...args)
-    return this.#parts.emit(this, event as string, args)
+    return this.#deps.emit(this, event as string, args)
   }
 
   /**
@@ -86,7 +86,7 @@ export class Peer extends EventEmitter {
     params: readonly unknown[] = [],
     callback?: InvokeCallback<R>,
   ): Promise<R> {
-    return this.#parts.invoke(this, method, params, callback as InvokeCallback | undefined) as Promise<R>
+    return this.#deps.invoke(this, method, params, callback as InvokeCallback | undefined) as Promise<R>
   }
 
   /**
@@ -101,12 +101,12 @@ export class Peer extends EventEmitter {
 
   /** Removes this peer from the local servent. Equivalent to {@link Servent.removePeer}. */
   destroy(): void {
-    this.#parts.remove(this)
+    this.#deps.remove(this)
   }
 }
 
 /** What a reply needs from the invocation. */
-export interface ReplyParts {
+export interface ReplyDeps {
   readonly id: string
   readonly method: string
   readonly params: readonly unknown[]
@@ -126,17 +126,17 @@ export class Reply {
   readonly params: readonly unknown[]
   /** The calling peer, or `undefined` if it hasn't been discovered yet. */
   readonly peer: Peer | undefined
-  readonly #parts: ReplyParts
+  readonly #deps: ReplyDeps
   readonly #result = new Map<string, unknown>()
   #isSent = false
 
   /** @internal */
-  constructor(parts: ReplyParts) {
-    this.id = parts.id
-    this.method = parts.method
-    this.params = parts.params
-    this.peer = parts.peer
-    this.#parts = parts
+  constructor(deps: ReplyDeps) {
+    this.id = deps.id
+    this.method = deps.method
+    this.params = deps.params
+    this.peer = deps.peer
+    this.#deps = deps
   }
 
   /** Sets a property on the result object. */
@@ -163,7 +163,7 @@ export class Reply {
   send(key?: string, value?: unknown): this {
     if (key !== undefined) this.set(key, value)
     this.#markSent()
-    this.#parts.resolve(snapshot(Object.fromEntries(this.#result)))
+    this.#deps.resolve(snapshot(Object.fromEntries(this.#result)))
     return this
   }
 
@@ -179,13 +179,13 @@ export class Reply {
    */
   error(message: string, code: string | number = 1_000): this {
     this.#markSent()
-    this.#parts.reject(Object.assign(new Error(message), { code }))
+    this.#deps.reject(Object.assign(new Error(message), { code }))
     return this
   }
 
   /** Invokes a method on all of this servent's peers. See {@link Servent.broadcastInvoke}. */
   broadcast(method: string, params: readonly unknown[] = [], callback?: InvokeCallback): this {
-    this.#parts.broadcast(method, params, callback)
+    this.#deps.broadcast(method, params, callback)
     return this
   }
 

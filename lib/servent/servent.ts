@@ -18,7 +18,7 @@ import { invoke, serveInvocation } from './invoking.js'
 import type { Outcome } from './job.js'
 import { type MeshHandlers, ServentMesh } from './mesh.js'
 import { Methods, type MethodTable } from './methods.js'
-import type { InvokeCallback, Method, Peer, PeerParts, Reply } from './peer.js'
+import type { InvokeCallback, Method, Peer, PeerDeps, Reply } from './peer.js'
 import { attempt, emitSafely } from './safely.js'
 import { localSnapshot, snapshot } from './snapshot.js'
 import type { ServentAddress, ServentEvents, ServentOptions } from './types.js'
@@ -368,7 +368,7 @@ export class Servent extends EventEmitter {
   }
 
   #createMeshHandlers(): MeshHandlers {
-    const peerParts: PeerParts = {
+    const peerDeps: PeerDeps = {
       emit: (peer, event, args) => this.#mesh?.emit(peer, encodeEvent(event, args)) ?? false,
       invoke: (peer, method, params, callback) => {
         const request = async (id: string): Promise<unknown> => {
@@ -381,7 +381,7 @@ export class Servent extends EventEmitter {
     }
     return {
       id: this.id,
-      peerParts,
+      peerDeps,
       discovered: (peer) => void this.#emit('peer', peer),
       gone: (peer) => void emitSafely(peer, 'end', [], (error) => this.#report(error)),
       // User code runs outside the call, whose deadline would also end everything that the code starts.

@@ -26,7 +26,7 @@ export type Ask = (
 ) => Promise<readonly Missing[]>
 
 /** What a worker needs from its servent. */
-export interface WorkerParts {
+export interface WorkerDeps {
   ask: Ask
   /** Reports an exception in user code. */
   failed(error: unknown): void
@@ -40,10 +40,10 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
   /** The worker's name, which is the same on all nodes. */
   readonly name: string
   readonly #work: WorkerFunction<A, T> | undefined
-  readonly #parts: WorkerParts
+  readonly #deps: WorkerDeps
 
   /** @internal */
-  constructor(name: string, work: WorkerFunction<A, T> | undefined, parts: WorkerParts) {
+  constructor(name: string, work: WorkerFunction<A, T> | undefined, deps: WorkerDeps) {
     if (typeof name !== 'string' || name === '') {
       throw refuse('name', name, 'a string that is not empty', 'ERR_KEY')
     }
@@ -52,7 +52,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
     }
     this.name = name
     this.#work = work
-    this.#parts = parts
+    this.#deps = deps
   }
 
   /**
@@ -61,8 +61,8 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
    */
   distribute(prepare?: (job: Job<A, T>) => unknown): Job<A, T> {
     const job = new Job<A, T>({
-      ask: (params, ttlMs, onOutcome) => this.#parts.ask(this as unknown as Worker, params, ttlMs, onOutcome),
-      failed: (error) => this.#parts.failed(error),
+      ask: (params, ttlMs, onOutcome) => this.#deps.ask(this as unknown as Worker, params, ttlMs, onOutcome),
+      failed: (error) => this.#deps.failed(error),
     })
     prepare?.(job)
     return job
@@ -90,7 +90,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
         else resolve([copy(data)])
       }
       // After the answer, an exception can only be reported on this node.
-      const failed = (error: unknown): void => (isAnswered ? this.#parts.failed(error) : reject(error))
+      const failed = (error: unknown): void => (isAnswered ? this.#deps.failed(error) : reject(error))
       const returned = (value: unknown, how: 'awaited' | 'direct'): void => {
         if (isAnswered) return
         if (isAnswer(work, params.length, value, how === 'awaited')) callback(null, value as T)

@@ -47,8 +47,8 @@ t.test('without a list of interfaces, the address is the source of the route to 
   const seeds = new SeedAddresses({})
   seeds.give([':9001'])
   const { signal } = new AbortController()
-  const parts = { seeds, transport: {}, clock: new World().clock, bind: 'auto', port: 9_000, signal }
-  t.equal(await findOwnAddress(parts), '127.0.0.1')
+  const deps = { seeds, transport: {}, clock: new World().clock, bind: 'auto', port: 9_000, signal }
+  t.equal(await findOwnAddress(deps), '127.0.0.1')
 })
 
 t.test('the address is the local one that the seeds list, otherwise the source of a route to them', async (t) => {

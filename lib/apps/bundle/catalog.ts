@@ -53,7 +53,7 @@ export class VersionMissing extends TelepathineError {
 }
 
 /** Arguments of a {@link Catalog}. */
-export interface CatalogParts {
+export interface CatalogDeps {
   readonly peer: Telepathine
   readonly clock: Clock
   readonly keys: OwnKeys
@@ -66,17 +66,17 @@ export interface CatalogParts {
 
 /** The versions of apps in the cluster: which peers have them, and which of them have run. */
 export class Catalog {
-  readonly #parts: CatalogParts
+  readonly #deps: CatalogDeps
   /** Hashes of the versions that are being downloaded as spares, or were refused. */
   readonly #spares = new Set<string>()
 
-  constructor(parts: CatalogParts) {
-    this.#parts = parts
+  constructor(deps: CatalogDeps) {
+    this.#deps = deps
   }
 
   /** Publishes the versions that this peer stores, and those that it has seen run. */
   publish(): void {
-    const { keys, store, orders } = this.#parts
+    const { keys, store, orders } = this.#deps
     for (const folder of new Set(store.all.map(({ manifest }) => manifest.app))) {
       keys.update(storedKey + folder, store.versions(folder).map(nameOf))
     }
@@ -85,12 +85,12 @@ export class Catalog {
 
   /** Whether this peer stores the version with this manifest. */
   has(hash: string): boolean {
-    return this.#parts.store.find(hash) !== undefined
+    return this.#deps.store.find(hash) !== undefined
   }
 
   /** Records which versions of an app run on this peer and on others. */
   observe(app: string): void {
-    const { keys, store, orders } = this.#parts
+    const { keys, store, orders } = this.#deps
     const known = orders.all.get(app)
     if (!known || known.ran.some(({ hash }) => hash === known.want.hash)) return
     for (const value of [keys.get(standingKey + app), ...this.#published(standingKey + app)]) {
@@ -103,7 +103,7 @@ export class Catalog {
 
   /** The versions of an app that have run on any peer, the highest first. */
   ran(app: string): VersionName[] {
-    const own = this.#parts.orders.all.get(app)?.ran ?? []
+    const own = this.#deps.orders.all.get(app)?.ran ?? []
     const all = [...own, ...this.#published(ranKey + app).flatMap(readVersions)]
     const distinct = new Map(all.map((name) => [`${name.version} ${name.hash}`, name]))
     return [...distinct.values()].sort((a, b) => b.version - a.version)
@@ -118,7 +118,7 @@ export class Catalog {
   async ordered(app: string, { hash }: Want, isProven: boolean, signal: AbortSignal): Promise<AppCode> {
     if (hash === undefined) return this.#own(app)
     const hasRun = isProven || this.ran(app).some((name) => name.hash === hash)
-    const lowest = hasRun ? (this.#parts.orders.all.get(app)?.ran[0]?.version ?? 0) : undefined
+    const lowest = hasRun ? (this.#deps.orders.all.get(app)?.ran[0]?.version ?? 0) : undefined
     return this.#code(app, await this.#download(app, hash, lowest, signal))
   }
 
@@ -144,7 +144,7 @@ export class Catalog {
   /** Downloads the archive of a manifest from the peers that have it in another version. */
   async borrow(manifest: Manifest, signal: AbortSignal): Promise<void> {
     const twin = (await this.#manifests(manifest.app)).find((each) => each.manifest.sha256 === manifest.sha256)
-    if (twin) await this.#parts.distribution.getArchive(manifest, this.#finder(manifest.app, twin.hash), signal)
+    if (twin) await this.#deps.distribution.getArchive(manifest, this.#finder(manifest.app, twin.hash), signal)
   }
 
   /** Asks the other peers, because a peer that joined late may store no version. */
@@ -163,7 +163,7 @@ export class Catalog {
 
   /** The verified manifests of a folder that live peers have, the highest version first. */
   async #manifests(folder: string): Promise<StoredVersion[]> {
-    const { clock, store, distribution } = this.#parts
+    const { clock, store, distribution } = this.#deps
     const stored = this.#published(storedKey + folder).flatMap(readVersions)
     const names = [...this.#ordersOf(folder).map(([, want]) => want), ...stored]
     const hashes = new Set(names.flatMap(({ hash }) => (hash === undefined || this.has(hash) ? [] : [hash])))
@@ -182,18 +182,18 @@ export class Catalog {
   }
 
   async #own(app: string): Promise<AppCode> {
-    const spec = await findApp(app, join(this.#parts.folder, folderOf(app)))
+    const spec = await findApp(app, join(this.#deps.folder, folderOf(app)))
     return { spec, archive: undefined, identity: `${spec.file} ${await fingerprint(spec.folder)}` }
   }
 
   async #code(app: string, { manifest, hash }: StoredVersion): Promise<AppCode> {
-    const spec = await findApp(app, await this.#parts.store.unpacked(manifest), manifest.version)
+    const spec = await findApp(app, await this.#deps.store.unpacked(manifest), manifest.version)
     return { spec, archive: manifest.sha256, identity: hash }
   }
 
   /** @param lowest the lowest acceptable version; undefined: the highest stored one */
   async #download(app: string, hash: string, lowest: number | undefined, signal: AbortSignal): Promise<StoredVersion> {
-    const { store, distribution } = this.#parts
+    const { store, distribution } = this.#deps
     const folder = folderOf(app)
     const stored = await distribution.get(hash, this.#finder(folder, hash), signal, lowest)
     const { app: its, version } = stored.manifest
@@ -209,7 +209,7 @@ export class Catalog {
 
   /** Returns a function that names the peers to ask for a version. It throws {@link VersionMissing} in the end. */
   #finder(folder: string, hash: string): () => readonly string[] {
-    const { clock, distribution } = this.#parts
+    const { clock, distribution } = this.#deps
     let seenAt = clock.now()
     let turn = 0
     return () => {
@@ -224,7 +224,7 @@ export class Catalog {
   }
 
   #holders(folder: string, hash: string): string[] {
-    const { peer } = this.#parts
+    const { peer } = this.#deps
     const apps = this.#ordersOf(folder).map(([app]) => app)
     return peer.livePeers().filter((other) => {
       if (readVersions(peer.getRemote(other, storedKey + folder)).some((name) => name.hash === hash)) return true
@@ -233,12 +233,12 @@ export class Catalog {
   }
 
   #ordersOf(folder: string): (readonly [string, Want])[] {
-    return [...this.#parts.orders.all].filter(([app]) => folderOf(app) === folder).map(([app, { want }]) => [app, want])
+    return [...this.#deps.orders.all].filter(([app]) => folderOf(app) === folder).map(([app, { want }]) => [app, want])
   }
 
   /** The values of a key on the other live peers. */
   #published(key: string): unknown[] {
-    const { peer } = this.#parts
+    const { peer } = this.#deps
     return peer.livePeers().map((other) => peer.getRemote(other, key))
   }
 }

@@ -18,7 +18,7 @@ import type { Placement } from '../placement.js'
 /** A request of this size fits into one message, also with another token. */
 const smallBytesMax = pieceBytesMax - 16
 
-export interface CallsParts {
+export interface CallsDeps {
   readonly work: DispatcherParts
   readonly caller: Caller
   readonly routes: Routes
@@ -31,16 +31,16 @@ export interface CallsParts {
 /** Calls the methods of entities. A call that was not begun follows its entity to the next owner. */
 export class Calls {
   readonly service: string
-  readonly #parts: CallsParts
+  readonly #deps: CallsDeps
   /** The number of pending calls for each key that must keep their order: large calls, and calls made after them. */
   readonly #ordered = new Map<string, number>()
   readonly #pending: KeyLimit
   #serial = 0
 
-  constructor(parts: CallsParts) {
-    this.service = servicesOf(parts.type).calls
-    this.#parts = parts
-    this.#pending = new KeyLimit(parts.work.settings.maxPending)
+  constructor(deps: CallsDeps) {
+    this.service = servicesOf(deps.type).calls
+    this.#deps = deps
+    this.#pending = new KeyLimit(deps.work.settings.maxPending)
   }
 
   get pending(): number {
@@ -53,7 +53,7 @@ export class Calls {
 
   /** @throws TelepathineError `ERR_STOPPED` */
   checkRunning(call: 'new' | 'underWay' = 'new'): void {
-    const { work, caller } = this.#parts
+    const { work, caller } = this.#deps
     const { port } = work.router
     const isStray = call === 'new' && work.caller.refusesStrayCalls && currentHandler() === undefined
     if (work.caller.state === 'stopped' || isStray) {
@@ -65,18 +65,18 @@ export class Calls {
   }
 
   get stoppedMessage(): string {
-    return `the entities of ${this.#parts.type} were stopped on ${this.#parts.work.router.port.peer.name}`
+    return `the entities of ${this.#deps.type} were stopped on ${this.#deps.work.router.port.peer.name}`
   }
 
   call(key: string, method: string, args: unknown[], limits: CallLimits): Promise<unknown> {
-    const { work, type } = this.#parts
+    const { work, type } = this.#deps
     const trace = mayTrace() ? CallTrace.of(work.router.port.name, traceNameOf(type, method), 'request') : undefined
     return trace?.follow(() => this.#call(key, method, args, limits, trace)) ?? this.#call(key, method, args, limits)
   }
 
   async #call(key: string, method: string, args: unknown[], limits: CallLimits, trace?: CallTrace): Promise<unknown> {
     const { timeoutMs, signal, detached } = limits
-    const { work, caller, routes, placement } = this.#parts
+    const { work, caller, routes, placement } = this.#deps
     const { maxPending, maxPayloadBytes } = work.settings
     const { clock } = work.router.port
     this.checkRunning()
@@ -87,14 +87,14 @@ export class Calls {
       !placement.hasHost &&
       !(currentHandler() instanceof Turn)
     ) {
-      throw new CallError('ERR_STOPPED', `${placement.lastResort} stops, and no other peer hosts ${this.#parts.type}`)
+      throw new CallError('ERR_STOPPED', `${placement.lastResort} stops, and no other peer hosts ${this.#deps.type}`)
     }
     if (!this.#pending.hasRoom(key, 1)) {
-      const share = `${this.#pending.amountOf(key)} of them for ${labelOf(this.#parts.type, key)}`
+      const share = `${this.#pending.amountOf(key)} of them for ${labelOf(this.#deps.type, key)}`
       throw new CallError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.pending} calls under way, ${share}`)
     }
     const parent = detached ? undefined : currentHandler()
-    const chain = parent instanceof Turn ? [...parent.chain, (parent.id ??= this.#parts.newId())] : undefined
+    const chain = parent instanceof Turn ? [...parent.chain, (parent.id ??= this.#deps.newId())] : undefined
     const beganAt = clock.now()
     const dueAt = Math.min(beganAt + timeoutMs, parent?.dueAt ?? Infinity)
     const serial = this.nextSerial()
@@ -157,7 +157,7 @@ export class Calls {
     if (!(error instanceof CallError) || !error.message.includes(service)) return error
     const message = error.message.replace(
       service,
-      () => `${method.replace('\0', '')} of ${labelOf(this.#parts.type, key)}`,
+      () => `${method.replace('\0', '')} of ${labelOf(this.#deps.type, key)}`,
     )
     return new CallError(error.code, message, error)
   }

@@ -14,7 +14,7 @@ import { Ask, type Request } from '../wire.js'
 import type { Calls } from './calls.js'
 import { laneOf, type Routes } from './routes.js'
 
-export interface ClientParts {
+export interface ClientDeps {
   readonly clock: Clock
   readonly caller: Caller
   readonly calls: Calls
@@ -27,7 +27,7 @@ export interface ClientParts {
 /** The events of one entity: one stream from each owner in turn. The reader's pace holds the owner back. */
 export class Listener<Event> implements EntityEvents<Event> {
   readonly ready: Promise<void>
-  readonly #parts: ClientParts
+  readonly #deps: ClientDeps
   readonly #key: string
   readonly #options: ListenOptions
   readonly #ended = new AbortController()
@@ -35,11 +35,11 @@ export class Listener<Event> implements EntityEvents<Event> {
   /** Why the next read fails. */
   #error: CallError | undefined
 
-  constructor(parts: ClientParts, key: string, options: ListenOptions) {
-    this.#parts = parts
+  constructor(deps: ClientDeps, key: string, options: ListenOptions) {
+    this.#deps = deps
     this.#key = key
     this.#options = options
-    parts.listeners.add(this.#end)
+    deps.listeners.add(this.#end)
     if (options.signal?.aborted === true) this.#abort()
     else onAbort(options.signal, this.#abort)
     const first = this.#connect()
@@ -89,7 +89,7 @@ export class Listener<Event> implements EntityEvents<Event> {
 
   /** Resolves to a stream that the owner has confirmed; to undefined if the listener ends first. */
   #connect(): Promise<ValueStream | undefined> {
-    const { clock, caller, calls, routes } = this.#parts
+    const { clock, caller, calls, routes } = this.#deps
     const { signal } = this.#ended
     const lane = laneOf(this.#key)
     const traveller = { serial: calls.nextSerial(), dueAt: Infinity, signal, delayMs: 0 }
@@ -118,7 +118,7 @@ export class Listener<Event> implements EntityEvents<Event> {
   }
 
   readonly #end = (): void => {
-    this.#parts.listeners.delete(this.#end)
+    this.#deps.listeners.delete(this.#end)
     offAbort(this.#options.signal, this.#abort)
     this.#ended.abort()
   }

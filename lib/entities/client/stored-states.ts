@@ -6,18 +6,18 @@ import { compareKeys, noQueue } from '../placement.js'
 import type { EntityKeys } from '../types.js'
 import { Answer, Ask, type OwnMethod, type Reply, type Request } from '../wire.js'
 import { errorOf, isUnreached } from './calls.js'
-import type { ClientParts } from './listener.js'
+import type { ClientDeps } from './listener.js'
 
 /** Resolves to a page of keys. Its `next` is its last key in base64url, which any URL or shell can carry. */
-export async function listKeys(parts: ClientParts, after: string, limit: number): Promise<EntityKeys> {
-  const { clock, calls, routes, placement } = parts
+export async function listKeys(deps: ClientDeps, after: string, limit: number): Promise<EntityKeys> {
+  const { clock, calls, routes, placement } = deps
   const traveller = { serial: calls.nextSerial(), dueAt: clock.now() + timeoutMsDefault, signal: undefined, delayMs: 0 }
   for (let isFirst = true; ; isFirst = false) {
     calls.checkRunning()
     if (!isFirst || !placement.hasHost) await routes.find(0, { ...traveller, delayMs: isFirst ? 0 : 50 })
     const isInMemory = placement.store === noQueue
     const request: Request = [Ask.keys, after, limit + 1, isInMemory]
-    const found = await (isInMemory ? fromAllHosts : fromOneHost)(parts, request)
+    const found = await (isInMemory ? fromAllHosts : fromOneHost)(deps, request)
     if (found === undefined) continue
     const keys = found.slice(0, limit)
     return { keys, next: found.length > limit ? Buffer.from(keys.at(-1) as string).toString('base64url') : undefined }
@@ -25,11 +25,11 @@ export async function listKeys(parts: ClientParts, after: string, limit: number)
 }
 
 /** Resolves to undefined if no host was reached. */
-async function fromOneHost(parts: ClientParts, request: Request): Promise<string[] | undefined> {
-  const { placement } = parts
+async function fromOneHost(deps: ClientDeps, request: Request): Promise<string[] | undefined> {
+  const { placement } = deps
   let failure: unknown
   for (const { peer } of placement.servers.filter((each) => placement.isHost(each.peer))) {
-    const keys = await ask(parts, peer, request).catch((error: unknown) => void (failure = error))
+    const keys = await ask(deps, peer, request).catch((error: unknown) => void (failure = error))
     if (keys !== undefined) return keys
   }
   if (failure !== undefined) throw failure as Error
@@ -40,14 +40,14 @@ async function fromOneHost(parts: ClientParts, request: Request): Promise<string
  * Asks all hosts twice. One round can miss a moving shard, if its new host answers before the move and its old host
  * after it.
  */
-async function fromAllHosts(parts: ClientParts, request: Request): Promise<string[] | undefined> {
-  const askAll = () => Promise.all(parts.placement.servers.map(({ peer }) => ask(parts, peer, request)))
+async function fromAllHosts(deps: ClientDeps, request: Request): Promise<string[] | undefined> {
+  const askAll = () => Promise.all(deps.placement.servers.map(({ peer }) => ask(deps, peer, request)))
   const [first, second] = [await askAll(), await askAll()]
   if (second.length === 0 || second.includes(undefined)) return undefined
   return [...new Set([...first, ...second].flatMap((keys) => keys ?? []))].sort(compareKeys)
 }
 
-async function ask({ caller, calls }: ClientParts, target: string, request: Request): Promise<string[] | undefined> {
+async function ask({ caller, calls }: ClientDeps, target: string, request: Request): Promise<string[] | undefined> {
   let reply: Reply
   try {
     reply = await caller.request<Reply>(calls.service, request, { target })
@@ -63,7 +63,7 @@ async function ask({ caller, calls }: ClientParts, target: string, request: Requ
 
 /** Reads or deletes a state through its owner. */
 export async function callOwner(
-  { calls }: ClientParts,
+  { calls }: ClientDeps,
   key: string,
   method: (typeof OwnMethod)[keyof typeof OwnMethod],
   limits: CallLimits,

@@ -14,7 +14,7 @@ const stepsMax = 128
 /** Entities of one shard that open at a time. */
 const openingsMax = 4
 
-export interface KeeperParts {
+export interface KeeperDeps {
   readonly clock: Clock
   readonly store: Store
   readonly isProposed: (shard: number) => boolean
@@ -26,7 +26,7 @@ export interface KeeperParts {
  * Opens the entities that are kept open, without a call. Removes the marks of keys and shards that are no longer kept.
  */
 export class Keeper {
-  readonly #parts: KeeperParts
+  readonly #deps: KeeperDeps
   readonly #steps = new Semaphore({ holdersMax: stepsMax })
   /** The shards whose entities the keeper is opening. */
   readonly #visited = new Set<Shard>()
@@ -36,13 +36,13 @@ export class Keeper {
   #isLooking = false
   #isEnded = false
 
-  constructor(parts: KeeperParts) {
-    this.#parts = parts
+  constructor(deps: KeeperDeps) {
+    this.#deps = deps
   }
 
   /** The hosts have changed, or a kept entity has closed. */
   wake(): void {
-    this.#wokenAt = this.#parts.clock.now()
+    this.#wokenAt = this.#deps.clock.now()
     this.#schedule(gatherMs)
   }
 
@@ -52,7 +52,7 @@ export class Keeper {
   }
 
   #schedule(ms: number): void {
-    const { clock } = this.#parts
+    const { clock } = this.#deps
     const dueAt = clock.now() + ms
     if (this.#isEnded || dueAt >= this.#dueAt) return
     this.#cancelTimer?.()
@@ -66,7 +66,7 @@ export class Keeper {
 
   /** Backs off: the pause is a tenth of the time since the last wake-up. */
   #retry(): void {
-    this.#schedule(Math.min(Math.max(gatherMs, (this.#parts.clock.now() - this.#wokenAt) / 10), intervalMs))
+    this.#schedule(Math.min(Math.max(gatherMs, (this.#deps.clock.now() - this.#wokenAt) / 10), intervalMs))
   }
 
   async #look(): Promise<void> {
@@ -79,7 +79,7 @@ export class Keeper {
 
   /** Resolves to whether this host owns each kept shard that is proposed for it. */
   async #claimAll(): Promise<boolean> {
-    const { store, isProposed, locate } = this.#parts
+    const { store, isProposed, locate } = this.#deps
     const claim = async (index: number): Promise<boolean> => {
       const shard = await this.#step(() => locate(index))
       if (typeof shard !== 'object') return false

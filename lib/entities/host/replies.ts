@@ -4,7 +4,7 @@ import { CallError } from '../../work/errors.js'
 import { encodeRecord, recordOf } from '../../work/wire/error-record.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import { Answer, refused, type Reply } from '../wire.js'
-import type { HostParts } from './parts.js'
+import type { HostDeps } from './deps.js'
 
 export type Outcome = Reply | EncodedValue | string | number | boolean | null
 
@@ -12,7 +12,7 @@ export type Outcome = Reply | EncodedValue | string | number | boolean | null
 export const noResult = EncodedValue.of(undefined, Infinity)
 
 /** @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE` */
-export function resultReply({ maxPayloadBytes }: HostParts, result: unknown): Outcome {
+export function resultReply({ maxPayloadBytes }: HostDeps, result: unknown): Outcome {
   if (typeof result === 'number' || typeof result === 'boolean' || result === null) return result
   if (result === undefined) return noResult
   // A string cannot change, so it needs no encoded copy if it is sure to fit the limit.
@@ -20,7 +20,7 @@ export function resultReply({ maxPayloadBytes }: HostParts, result: unknown): Ou
   return EncodedValue.of(typeof result === 'object' ? [Answer.result, result] : result, maxPayloadBytes)
 }
 
-export function errorReply({ maxPayloadBytes, stacks }: HostParts, thrown: unknown): Outcome {
+export function errorReply({ maxPayloadBytes, stacks }: HostDeps, thrown: unknown): Outcome {
   const record = recordOf(thrown, stacks)
   if (record.code === 'ERR_DENIED' && thrown instanceof TelepathineError && !(thrown instanceof CallError)) {
     return refused('ERR_DENIED', record.message)

@@ -11,7 +11,7 @@ import { StrayCopy } from '../stray-copy.js'
 import type { Turn } from '../turn.js'
 import type { CloseReason, Entity, EntityCall } from '../types.js'
 import { failed, labelOf, type Reply } from '../wire.js'
-import type { Home } from './parts.js'
+import type { Home } from './deps.js'
 import { copyOf, frozen, isPlain, isSame } from './plain.js'
 import { type Outcome, sizeOf } from './replies.js'
 

@@ -7,7 +7,7 @@ import type { Lease } from './lease.js'
 import type { Loaded, Ownership, StoredState, StoreEvents } from './store.js'
 import type { Semaphore } from '../../common/async/semaphore.js'
 
-export interface EngineParts {
+export interface EngineDeps {
   readonly clock: Clock
   readonly values: EngineValues
   /** Shared by all types of a peer. */
@@ -34,7 +34,7 @@ const noState: Loaded = { revision: 0, state: undefined }
  */
 export class EngineOwnership implements Ownership {
   readonly token: number
-  readonly #parts: EngineParts
+  readonly #deps: EngineDeps
   readonly #lease: Lease
   readonly #shard: number
   /** The revision of the value that names the owner. */
@@ -45,9 +45,9 @@ export class EngineOwnership implements Ownership {
   /** The write of the shard's mark. All keys that are listed before the next `keptKeys` share this write. */
   #marked: Promise<void> | undefined
 
-  constructor(parts: EngineParts, lease: Lease, shard: number, token: number, revision: number) {
+  constructor(deps: EngineDeps, lease: Lease, shard: number, token: number, revision: number) {
     this.token = token
-    this.#parts = parts
+    this.#deps = deps
     this.#lease = lease
     this.#shard = shard
     this.#revision = revision
@@ -58,7 +58,7 @@ export class EngineOwnership implements Ownership {
   }
 
   async load(key: string): Promise<Loaded | undefined> {
-    const { values, groups } = this.#parts
+    const { values, groups } = this.#deps
     const found = await values.get(groups.states, key)
     if (found === undefined) {
       this.#inDoubt.delete(key)
@@ -73,13 +73,13 @@ export class EngineOwnership implements Ownership {
   }
 
   async read(key: string): Promise<StoredState | undefined> {
-    const { values, groups } = this.#parts
+    const { values, groups } = this.#deps
     const found = await values.get(groups.states, key)
     return found && decodeState(found.bytes).state
   }
 
   async fence(key: string): Promise<boolean> {
-    const { values, groups } = this.#parts
+    const { values, groups } = this.#deps
     const found = await values.get(groups.states, key)
     if (found === undefined) return true
     const { token, state } = decodeState(found.bytes)
@@ -88,7 +88,7 @@ export class EngineOwnership implements Ownership {
   }
 
   async save(key: string, before: Loaded, state: StoredState | undefined): Promise<number | undefined> {
-    const { failed } = this.#parts
+    const { failed } = this.#deps
     const wasKept = before.state?.isKept === true
     const isKept = state?.isKept === true
     if (isKept && !wasKept) await this.#list(key)
@@ -104,7 +104,7 @@ export class EngineOwnership implements Ownership {
    * mark, so that the mark is not lost.
    */
   async keptKeys(): Promise<string[]> {
-    const { values, groups } = this.#parts
+    const { values, groups } = this.#deps
     const mark = await values.get(groups.keptShards, String(this.#shard))
     this.#marked = undefined
     let keys: string[] = []
@@ -120,14 +120,14 @@ export class EngineOwnership implements Ownership {
   }
 
   async unlist(key: string): Promise<void> {
-    const { values, groups } = this.#parts
+    const { values, groups } = this.#deps
     const group = groups.kept(this.#shard)
     const found = await values.get(group, key)
     if (found !== undefined && (await this.#isOwner())) await values.replace(group, key, found.revision, undefined)
   }
 
   async release(): Promise<void> {
-    const { clock, values, groups, failed } = this.#parts
+    const { clock, values, groups, failed } = this.#deps
     this.#isEnded = true
     const free = encodeOwner({ token: this.token, lease: undefined })
     for (const beganAt = clock.now(); this.#lease.isValid(); await sleep(clock, pauseMs(clock.now() - beganAt))) {
@@ -144,7 +144,7 @@ export class EngineOwnership implements Ownership {
    * only delay later writes.
    */
   async #write(key: string, expected: number, state: StoredState | undefined): Promise<number | undefined> {
-    const { values, groups, writes } = this.#parts
+    const { values, groups, writes } = this.#deps
     const weight = key.length + (state?.bytes.length ?? 0)
     return writes.run(async () => {
       if (!this.#lease.isValid()) return undefined
@@ -162,7 +162,7 @@ export class EngineOwnership implements Ownership {
 
   /** Writes a placeholder. Resolves to its revision; to undefined if the key has a state or another owner. */
   async #reserve(key: string): Promise<number | undefined> {
-    const { values, groups } = this.#parts
+    const { values, groups } = this.#deps
     const placeholder = encodeState({ token: this.token, state: undefined })
     let revision = await values.replace(groups.states, key, 0, placeholder)
     if (revision === undefined) {
@@ -178,7 +178,7 @@ export class EngineOwnership implements Ownership {
   }
 
   async #list(key: string): Promise<void> {
-    const { groups } = this.#parts
+    const { groups } = this.#deps
     await this.#mark(groups.kept(this.#shard), key)
     await (this.#marked ??= this.#mark(groups.keptShards, String(this.#shard)).catch((error: unknown) => {
       this.#marked = undefined
@@ -188,7 +188,7 @@ export class EngineOwnership implements Ownership {
 
   /** Writes a mark even if it exists. The new revision makes a concurrent removal of the mark fail. */
   async #mark(group: string, key: string): Promise<void> {
-    const { values } = this.#parts
+    const { values } = this.#deps
     let revision = 0
     while ((await values.replace(group, key, revision, encodeText())) === undefined) {
       revision = (await values.get(group, key))?.revision ?? 0
@@ -196,7 +196,7 @@ export class EngineOwnership implements Ownership {
   }
 
   async #isOwner(): Promise<boolean> {
-    const { values, groups, events } = this.#parts
+    const { values, groups, events } = this.#deps
     if ((await values.get(groups.owners, String(this.#shard)))?.revision === this.#revision) return true
     this.#isEnded = true
     events.outdated(this.#shard, this)

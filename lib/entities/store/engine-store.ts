@@ -8,7 +8,7 @@ import type { MessageRouter } from '../../work/wire/message-router.js'
 import type { EntitiesSettings } from '../options.js'
 import { pauseMs } from '../pause.js'
 import { shardCount } from '../placement.js'
-import { EngineOwnership, type EngineParts } from './engine-ownership.js'
+import { EngineOwnership, type EngineDeps } from './engine-ownership.js'
 import { decodeOwner, decodeText, encodeOwner, encodeText, groupsOf, type LeaseValue } from './formats.js'
 import { Lease } from './lease.js'
 import { OtherLeases } from './other-leases.js'
@@ -22,7 +22,7 @@ const writingBytesMax = 2 << 20
 /** The one semaphore that all entity types of a peer share. The peer finds it by its class. */
 class StateWrites extends Semaphore {}
 
-export interface EngineStoreParts {
+export interface EngineStoreDeps {
   readonly router: MessageRouter
   readonly clock: Clock
   readonly type: string
@@ -38,7 +38,7 @@ export interface EngineStoreParts {
  */
 export class EngineStore implements Store {
   readonly #router: MessageRouter
-  readonly #parts: EngineParts
+  readonly #deps: EngineDeps
   readonly #own: LeaseValue
   readonly #others: OtherLeases
   readonly #ended = new AbortController()
@@ -49,7 +49,7 @@ export class EngineStore implements Store {
   #isSweeping = false
   #cancelSweep: (() => void) | undefined
 
-  constructor({ router, clock, type, hostId, settings, events }: EngineStoreParts, engineValues: EngineValues) {
+  constructor({ router, clock, type, hostId, settings, events }: EngineStoreDeps, engineValues: EngineValues) {
     const { name, incarnation, problems } = router.port
     const { leaseMs, waitsForLease } = settings
     const values = timelyValues(engineValues, clock, leaseMs)
@@ -66,7 +66,7 @@ export class EngineStore implements Store {
     }
     const writes = router.port.own(StateWrites, () => new StateWrites({ weightMax: writingBytesMax }))
     this.#router = router
-    this.#parts = { clock, values, writes, groups, events, failed }
+    this.#deps = { clock, values, writes, groups, events, failed }
     const [place, site] = [router.durable?.place ?? '', siteOf(router.port)]
     this.#own = { peer: name, host: hostId, leaseMs, waitsForLease, place, site, incarnation }
     this.#others = new OtherLeases({ router, type, values, group: groups.leases, own: this.#own })
@@ -87,7 +87,7 @@ export class EngineStore implements Store {
   }
 
   async claim(shard: number): Promise<string | undefined> {
-    const { clock, values, groups, failed } = this.#parts
+    const { clock, values, groups, failed } = this.#deps
     const lease = this.#lease
     if (lease?.isValid() !== true) return undefined
     try {
@@ -105,12 +105,12 @@ export class EngineStore implements Store {
   }
 
   async keptShards(): Promise<number[]> {
-    const { values, groups } = this.#parts
+    const { values, groups } = this.#deps
     return (await values.keys(groups.keptShards, '', shardCount)).map(Number)
   }
 
   keys(after: string, limit: number): Promise<string[]> {
-    const { values, groups } = this.#parts
+    const { values, groups } = this.#deps
     return values.keys(groups.states, after, limit)
   }
 
@@ -127,7 +127,7 @@ export class EngineStore implements Store {
    * shard for as long as this lease lasts.
    */
   async #take(lease: Lease, shard: number, expected: number, token: number): Promise<void> {
-    const { clock, values, groups, events, failed } = this.#parts
+    const { clock, values, groups, events, failed } = this.#deps
     const key = String(shard)
     const bytes = encodeOwner({ token, lease: lease.id })
     let isInDoubt = false
@@ -139,7 +139,7 @@ export class EngineStore implements Store {
           if (found !== undefined && decodeOwner(found.bytes).lease === lease.id) revision = found.revision
         }
         if (revision === undefined || !lease.isValid()) return
-        return events.acquired(shard, new EngineOwnership(this.#parts, lease, shard, token, revision))
+        return events.acquired(shard, new EngineOwnership(this.#deps, lease, shard, token, revision))
       } catch (error) {
         isInDoubt = true
         failed(error)
@@ -149,7 +149,7 @@ export class EngineStore implements Store {
 
   /** Holds a lease, and acquires a new one whenever it ends. */
   async #holdLeases(): Promise<void> {
-    const { clock, values, groups, events, failed } = this.#parts
+    const { clock, values, groups, events, failed } = this.#deps
     const { signal } = this.#ended
     // A host of 1.2.0 with the same peer name would revoke this lease at once. `waitsForLease` prevents that.
     const value = (): LeaseValue => ({
@@ -189,7 +189,7 @@ export class EngineStore implements Store {
    * separate states.
    */
   async #readIdentity(): Promise<string> {
-    const { values, groups } = this.#parts
+    const { values, groups } = this.#deps
     for (;;) {
       const found = await values.get(groups.identity, 'identity')
       if (found !== undefined) return `${decodeText(found.bytes)} ${hash32(this.#own.place, 0)}`
@@ -198,13 +198,13 @@ export class EngineStore implements Store {
   }
 
   async #readPlace(): Promise<string> {
-    const place = (await this.#parts.values.place?.()) ?? ''
+    const place = (await this.#deps.values.place?.()) ?? ''
     return place && String(hash32(place, 0))
   }
 
   /** Looks at the other leases, and at the place: a database may move behind its address while its hosts run. */
   #sweep(): void {
-    const { clock, events, failed } = this.#parts
+    const { clock, events, failed } = this.#deps
     const lease = this.#lease
     if (this.#isSweeping || lease?.isValid() !== true) return
     const sweep = async (): Promise<void> => {

@@ -7,7 +7,7 @@ import { encodeLease, type LeaseValue } from './formats.js'
 const trustedShare = 0.8
 const renewalsPerLease = 5
 
-export interface LeaseParts {
+export interface LeaseDeps {
   readonly clock: Clock
   readonly values: EngineValues
   readonly group: string
@@ -22,7 +22,7 @@ export interface LeaseParts {
  */
 export class Lease {
   readonly id: string
-  readonly #parts: LeaseParts
+  readonly #deps: LeaseDeps
   readonly #leaseMs: number
   readonly #value: () => LeaseValue
   readonly #ended = new AbortController()
@@ -30,15 +30,15 @@ export class Lease {
   #validUntil = -Infinity
   #cancelTimer: (() => void) | undefined
 
-  constructor(parts: LeaseParts, id: string, value: () => LeaseValue) {
+  constructor(deps: LeaseDeps, id: string, value: () => LeaseValue) {
     this.id = id
-    this.#parts = parts
+    this.#deps = deps
     this.#leaseMs = value().leaseMs
     this.#value = value
   }
 
   isValid(): boolean {
-    return this.#parts.clock.now() < this.#validUntil
+    return this.#deps.clock.now() < this.#validUntil
   }
 
   /** Stores the lease. */
@@ -50,12 +50,12 @@ export class Lease {
   keep(): Promise<void> {
     const { signal } = this.#ended
     void this.#renew()
-    return sleep(this.#parts.clock, Infinity, signal)
+    return sleep(this.#deps.clock, Infinity, signal)
   }
 
   /** Waits for a call of the engine, at most until the lease ends. */
   async whileValid(call: Promise<unknown>): Promise<void> {
-    await within(this.#parts.clock, Infinity, call, this.#ended.signal)
+    await within(this.#deps.clock, Infinity, call, this.#ended.signal)
   }
 
   end(): void {
@@ -66,7 +66,7 @@ export class Lease {
 
   /** Frees all shards of an ended lease. If that fails, other hosts revoke it after its time. */
   async remove(): Promise<void> {
-    const { values, group, failed } = this.#parts
+    const { values, group, failed } = this.#deps
     try {
       // Retries, because a concurrent renewal may change the revision.
       for (let found; (found = await values.get(group, this.id)) !== undefined;) {
@@ -78,7 +78,7 @@ export class Lease {
   }
 
   async #renew(): Promise<void> {
-    const { clock, values, group, failed } = this.#parts
+    const { clock, values, group, failed } = this.#deps
     const intervalMs = this.#leaseMs / renewalsPerLease
     let isInDoubt = false
     while (this.isValid()) {
@@ -102,7 +102,7 @@ export class Lease {
   }
 
   async #write(): Promise<boolean> {
-    const { clock, values, group } = this.#parts
+    const { clock, values, group } = this.#deps
     const isFirst = this.#revision === 0
     const validUntil = clock.now() + this.#leaseMs * trustedShare
     const revision = await values.replace(group, this.id, this.#revision, encodeLease(this.#value()))

@@ -24,7 +24,7 @@ const partBytesMax = 256 << 10
 /** Most bytes of states in transit. It equals the largest window for pieces, so more would only wait. */
 const sendingBytesMax = 1 << 20
 
-export interface MemoryStoreParts {
+export interface MemoryStoreDeps {
   readonly router: MessageRouter
   readonly clock: Clock
   readonly caller: Caller
@@ -50,7 +50,7 @@ interface Arrival {
  * a transfer of that shard, so none can slip through between two answers.
  */
 export class MemoryStore implements Store {
-  readonly #parts: MemoryStoreParts
+  readonly #deps: MemoryStoreDeps
   readonly #service: string
   readonly #use: MemoryUse
   /** The shards of this host, including those that are being sent. */
@@ -64,16 +64,16 @@ export class MemoryStore implements Store {
   #token = 0
   #isEnded = false
 
-  constructor(parts: MemoryStoreParts) {
-    this.#parts = parts
-    this.#service = servicesOf(parts.type).calls
-    this.#settledAt = parts.clock.now() + settleMs
-    this.#use = { bytes: 0, bytesMax: parts.bytesMax }
+  constructor(deps: MemoryStoreDeps) {
+    this.#deps = deps
+    this.#service = servicesOf(deps.type).calls
+    this.#settledAt = deps.clock.now() + settleMs
+    this.#use = { bytes: 0, bytesMax: deps.bytesMax }
   }
 
   start(): void {
-    this.#parts.events.ready(noQueue, '')
-    const cancel = every(this.#parts.clock, turnMs, () => {
+    this.#deps.events.ready(noQueue, '')
+    const cancel = every(this.#deps.clock, turnMs, () => {
       if (++this.#turns < settleTurns) return
       cancel()
       this.#turned.resolve()
@@ -81,9 +81,9 @@ export class MemoryStore implements Store {
   }
 
   async claim(shard: number): Promise<string | undefined> {
-    const { port, registry } = this.#parts.router
+    const { port, registry } = this.#deps.router
     // a peer that has not joined would take itself for the only host
-    if (!port.hasJoined || this.#parts.clock.now() < this.#settledAt) return undefined
+    if (!port.hasJoined || this.#deps.clock.now() < this.#settledAt) return undefined
     if (this.#turns < settleTurns && port.peer.livePeers().length > 0) await this.#turned.promise
     const view = this.#view()
     const others = registry.endpoints(this.#service).filter(({ peer }) => peer !== port.name)
@@ -122,7 +122,7 @@ export class MemoryStore implements Store {
     }
     this.#shards.clear()
     if (unsent === 0) return
-    const { router, type } = this.#parts
+    const { router, type } = this.#deps
     const cause = `${router.port.name} stopped before it had handed over ${unsent} states of ${type}`
     const remedy = 'raise the grace or timeoutMS of the stop, or use a queue'
     router.port.reporter.report({ code: 'ERR_TIMEOUT', subject: type, cause, remedy, lost: 'states', count: unsent })
@@ -130,7 +130,7 @@ export class MemoryStore implements Store {
 
   /** Answers {@link Ask.isFree}. */
   isFree(shard: number, asker: string, view: number): boolean {
-    return !this.#shards.has(shard) && view === this.#view() && this.#parts.placement.proposed(shard) === asker
+    return !this.#shards.has(shard) && view === this.#view() && this.#deps.placement.proposed(shard) === asker
   }
 
   /** Answers {@link Ask.transfer}. A transfer whose answer was lost comes again. */
@@ -146,25 +146,25 @@ export class MemoryStore implements Store {
     if (all.length < total) return true
     arrival.states = undefined
     if (own === undefined) this.#begin(shard, all)
-    else for (const key of adopt(own, all)) this.#parts.events.merged(shard, key)
+    else for (const key of adopt(own, all)) this.#deps.events.merged(shard, key)
     return true
   }
 
   /** A hash of the peers that may have shards. */
   #view(): number {
-    return this.#parts.router.registry.endpoints(this.#service).reduce((hash, { peer }) => hash32(peer, hash), 0)
+    return this.#deps.router.registry.endpoints(this.#service).reduce((hash, { peer }) => hash32(peer, hash), 0)
   }
 
   #isProposed(shard: number): boolean {
-    return !this.#isEnded && this.#parts.placement.proposed(shard) === this.#parts.router.port.name
+    return !this.#isEnded && this.#deps.placement.proposed(shard) === this.#deps.router.port.name
   }
 
   #begin(shard: number, states: readonly MovedState[]): void {
-    this.#token = Math.max(this.#token + 1, Math.floor(this.#parts.clock.wall()))
+    this.#token = Math.max(this.#token + 1, Math.floor(this.#deps.clock.wall()))
     const ownership: MemoryOwnership = new MemoryOwnership(this.#token, this.#use, () => this.#send(shard, ownership))
     adopt(ownership, states)
     this.#shards.set(shard, ownership)
-    this.#parts.events.acquired(shard, ownership)
+    this.#deps.events.acquired(shard, ownership)
   }
 
   /**
@@ -172,7 +172,7 @@ export class MemoryStore implements Store {
    * queue take no states, so the shard waits here until they are gone or this host stops.
    */
   async #send(shard: number, ownership: MemoryOwnership): Promise<void> {
-    const { placement, router, clock, type } = this.#parts
+    const { placement, router, clock, type } = this.#deps
     ownership.isEnded = true
     const states = [...ownership.states].map(([key, each]): MovedState => [key, each.version, each.isKept, each.bytes])
     for (const beganAt = clock.now(); states.length > 0 && !this.#isEnded;) {
@@ -205,7 +205,7 @@ export class MemoryStore implements Store {
   }
 
   #transfer(to: string, shard: number, token: number, states: readonly MovedState[]): Promise<boolean> {
-    const bytesMax = Math.min(partBytesMax, this.#parts.maxPayloadBytes / 2)
+    const bytesMax = Math.min(partBytesMax, this.#deps.maxPayloadBytes / 2)
     const sizes = states.map(([key, , , bytes]) => Buffer.byteLength(key) + bytes.length + 16)
     const parts: [at: number, end: number][] = []
     let largest = 0
@@ -218,7 +218,7 @@ export class MemoryStore implements Store {
     const limit = this.#sending.get(to) ?? new Semaphore({ weightMax: sendingBytesMax })
     this.#sending.set(to, limit)
     const sent = limit.run(async () => {
-      if (this.#isEnded || this.#parts.placement.proposed(shard) !== to) return false
+      if (this.#isEnded || this.#deps.placement.proposed(shard) !== to) return false
       for (const [at, end] of parts) {
         if (!(await this.#ask(to, [Ask.transfer, shard, token, at, states.length, states.slice(at, end)]))) return false
       }
@@ -230,7 +230,7 @@ export class MemoryStore implements Store {
   }
 
   #ask(target: string, request: Request): Promise<boolean> {
-    return this.#parts.caller.request<boolean>(this.#service, request, { target, timeout: askMs }).catch(() => false)
+    return this.#deps.caller.request<boolean>(this.#service, request, { target, timeout: askMs }).catch(() => false)
   }
 }
 

@@ -18,7 +18,7 @@ interface Sighting {
   dialledAt: number
 }
 
-export interface OtherLeasesParts {
+export interface OtherLeasesDeps {
   readonly router: MessageRouter
   readonly type: string
   readonly values: EngineValues
@@ -32,7 +32,7 @@ export interface OtherLeasesParts {
  * closed. A revocation is a compare-and-set, so it fails if the holder has renewed meanwhile.
  */
 export class OtherLeases {
-  readonly #parts: OtherLeasesParts
+  readonly #deps: OtherLeasesDeps
   /** The latest sighting of each lease, by id. Bounded by the leases in the queue. */
   readonly #sightings = new Map<string, Sighting>()
   /** Checks under way, which all shards of a lease share. */
@@ -40,8 +40,8 @@ export class OtherLeases {
   /** Hosts that lost a lease because their port refused. If one has a lease again, a firewall has refused for it. */
   readonly #revoked = new Set<string>()
 
-  constructor(parts: OtherLeasesParts) {
-    this.#parts = parts
+  constructor(deps: OtherLeasesDeps) {
+    this.#deps = deps
   }
 
   /** Whether a process elsewhere has a lease in the name of this peer. That process may have ended. */
@@ -54,7 +54,7 @@ export class OtherLeases {
    * come with a copy of the queue it resolves to this peer, where callers wait for its end.
    */
   holderOf(id: string): Promise<string | undefined> {
-    const { values, group } = this.#parts
+    const { values, group } = this.#deps
     let check = this.#checks.get(id)
     if (check === undefined) {
       check = values
@@ -69,7 +69,7 @@ export class OtherLeases {
   /** Looks at all leases, so that their time runs before a shard is needed, and none stays behind. */
   async sweep(ownId: string): Promise<void> {
     const known = [...this.#sightings.keys()]
-    const leases = await this.#parts.values.all(this.#parts.group)
+    const leases = await this.#deps.values.all(this.#deps.group)
     for (const id of known) if (!leases.has(id)) this.#sightings.delete(id)
     leases.delete(ownId)
     await Promise.all([...leases].map(([id, value]) => this.#judge(id, value)))
@@ -80,7 +80,7 @@ export class OtherLeases {
   }
 
   async #judge(id: string, value: EngineValue | undefined): Promise<string | undefined> {
-    const { router, values, group, own } = this.#parts
+    const { router, values, group, own } = this.#deps
     if (value === undefined) return void this.#sightings.delete(id)
     const now = router.port.clock.now()
     let sighting = this.#sightings.get(id)
@@ -107,16 +107,16 @@ export class OtherLeases {
    * connection would join the two clusters. A folder knows its copies; on a server, the holder must be a known peer.
    */
   #mayReach({ peer, place }: LeaseValue): boolean {
-    const { router, own } = this.#parts
+    const { router, own } = this.#deps
     return place === own.place && (place !== '' || router.port.state.view.peer(peer) !== undefined)
   }
 
   #isNamesake({ peer, site }: LeaseValue): boolean {
-    return peer === this.#parts.own.peer && site !== this.#parts.own.site
+    return peer === this.#deps.own.peer && site !== this.#deps.own.site
   }
 
   #reportNamesake(): void {
-    const { router, type, own } = this.#parts
+    const { router, type, own } = this.#deps
     const namesake = `another running host of ${type} on this queue is also named ${own.peer}`
     const cause = `${namesake}, so calls for its entities time out here`
     const remedy = "give each peer an address that the others can reach, such as address: 'auto', and seeds"
@@ -125,7 +125,7 @@ export class OtherLeases {
 
   /** Whether the holder's port is known to be closed. Dials the holder if a refusal would prove that. */
   #isProcessGone(sighting: Sighting, now: number): boolean {
-    const { router, own } = this.#parts
+    const { router, own } = this.#deps
     const { peer, host, waitsForLease, site, incarnation } = sighting.lease
     if (waitsForLease || own.waitsForLease || host === own.host || this.#revoked.has(host)) return false
     // With the same name and site, this process now listens on the holder's socket, so the holder has ended.

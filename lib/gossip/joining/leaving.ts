@@ -4,7 +4,7 @@ import type { Exchanges } from '../spread/exchanges.js'
 import type { FormerMembers } from './former-members.js'
 import type { Joining } from './joining.js'
 import type { Seeds } from './seeds.js'
-import type { JoinParts } from './parts.js'
+import type { JoinDeps } from './deps.js'
 
 /** A peer is asked again after this time. It doubles up to `askAgainMsMax`. */
 const askAgainMs = 20
@@ -26,7 +26,7 @@ interface Question {
   wasLive: boolean
 }
 
-type Parts = Pick<JoinParts, 'memberList' | 'requests' | 'tables'> &
+type Deps = Pick<JoinDeps, 'memberList' | 'requests' | 'tables'> &
   Readonly<{ exchanges: Exchanges; joining: Joining; seeds: Seeds; former: FormerMembers }>
 
 /** What the peer held when it began to leave. */
@@ -45,7 +45,7 @@ interface Holdings {
  * Before this peer discards the last copy, it dials the addresses that it knows: a peer may just have started there.
  */
 export class Leaving {
-  readonly #parts: Parts
+  readonly #deps: Deps
   readonly #holdings: Holdings
   readonly #since: number
   readonly #until: number
@@ -57,8 +57,8 @@ export class Leaving {
   /** The peers that may lack writes; undefined while this peer waits. */
   #unconfirmed: readonly string[] | undefined
 
-  constructor(parts: Parts, holdings: Holdings, now: number, until: number) {
-    this.#parts = parts
+  constructor(deps: Deps, holdings: Holdings, now: number, until: number) {
+    this.#deps = deps
     this.#holdings = holdings
     this.#since = now
     this.#until = until
@@ -89,7 +89,7 @@ export class Leaving {
 
   /** A connection has ended, and may have taken the dial with it. Only a new one shows whether a peer is there. */
   closed(address: string, now: number): void {
-    if (this.#unconfirmed === undefined && this.#tried?.addresses.has(address)) this.#parts.requests.dial(address, now)
+    if (this.#unconfirmed === undefined && this.#tried?.addresses.has(address)) this.#deps.requests.dial(address, now)
   }
 
   /** Called when a member has reported how much of the own log it holds. It was asked at `address`. */
@@ -107,7 +107,7 @@ export class Leaving {
 
   tick(now: number): void {
     if (now < this.#nextCheck) return
-    const { memberList } = this.#parts
+    const { memberList } = this.#deps
     const { self } = memberList
     let isKept = this.#holdings.writtenVersion === 0 && !this.#holdings.hasTables
     for (const member of memberList.members()) {
@@ -122,7 +122,7 @@ export class Leaving {
     const lacking = [...this.#questions.keys()].filter((each) => this.#lacksWrites(each) && (each.isLive || !isKept))
     const isAwaited = lacking.some((each) => this.#questions.get(each)?.wasLive === true || now < politeUntil)
     const isSeeking = !isKept && memberList.liveCount === 0 && this.#seeksHeir(now)
-    const isPolite = (this.isUnheard || this.#parts.exchanges.awaitsStrangers) && now < politeUntil
+    const isPolite = (this.isUnheard || this.#deps.exchanges.awaitsStrangers) && now < politeUntil
     if (now >= this.#until || (!isAwaited && !isSeeking && !isPolite)) {
       this.#unconfirmed = lacking.map(({ name }) => name)
       this.#nextCheck = Infinity
@@ -131,7 +131,7 @@ export class Leaving {
 
   /** Dials the known addresses once. Returns whether a peer may still answer. */
   #seeksHeir(now: number): boolean {
-    const { seeds, former, requests, joining } = this.#parts
+    const { seeds, former, requests, joining } = this.#deps
     if (this.#tried === undefined) {
       const addresses = new Set([...former.addresses(), ...seeds.addresses()].slice(0, triedMax))
       this.#tried = { addresses, until: now + leaveMs }
@@ -155,18 +155,18 @@ export class Leaving {
   }
 
   #lacksWrites(member: Member): boolean {
-    return member.contact.heldVersion < this.#holdings.writtenVersion || this.#parts.tables.mayLack(member, 'values')
+    return member.contact.heldVersion < this.#holdings.writtenVersion || this.#deps.tables.mayLack(member, 'values')
   }
 
   #holdsLog(member: Member): boolean {
-    return member.contact.heldVersion >= this.#parts.memberList.self.maxVersion
+    return member.contact.heldVersion >= this.#deps.memberList.self.maxVersion
   }
 
   /** Whether a member has confirmed everything, or has ended for certain. */
   #isSettled(member: Member): boolean {
-    const { memberList } = this.#parts
+    const { memberList } = this.#deps
     if (memberList.named(member.name) !== member) return true
-    if (this.#holdsLog(member) && !this.#parts.tables.mayLack(member, 'anything')) return true
+    if (this.#holdsLog(member) && !this.#deps.tables.mayLack(member, 'anything')) return true
     return member.state === 'left' || (member.state === 'dead' && member.contact.wasRefused)
   }
 
@@ -184,10 +184,10 @@ export class Leaving {
       const offers = this.#holdsLog(member)
       if (now >= question.dueAt || (offers && !question.hasOffered)) {
         const overConnection = !question.hasAnswered && now >= question.firstAt + silentMs
-        if (offers) this.#parts.tables.handOver(member, overConnection)
+        if (offers) this.#deps.tables.handOver(member, overConnection)
         // A receipt also shows that the member still runs while it fetches the tables.
         if (!offers || question.hasOffered)
-          this.#parts.requests.askForReceipt(member, overConnection ? 'stream' : 'datagram', now)
+          this.#deps.requests.askForReceipt(member, overConnection ? 'stream' : 'datagram', now)
         question.hasOffered = offers
         question.firstAt = Math.min(question.firstAt, now)
         question.dueAt = now + question.pauseMs

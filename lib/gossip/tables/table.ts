@@ -52,7 +52,7 @@ export interface Reading {
 }
 
 /** What the tables of a peer have in common. */
-export interface TableParts {
+export interface TableDeps {
   readonly expiry: Expiry
   readonly hashSeed: number
   readonly isSigned: boolean
@@ -93,16 +93,16 @@ export class Table implements TimerOwner {
   changesUntilCheck = 0
   /** The next `sweepAt`: the first end among the deletions that the latest sweep has kept, or that were made since. */
   #nextSweepAt = Infinity
-  readonly #parts: TableParts
+  readonly #deps: TableDeps
   readonly #seed: number
   #columns: RowColumns
 
-  constructor(prefix: string, parts: TableParts) {
+  constructor(prefix: string, deps: TableDeps) {
     this.prefix = prefix
-    this.#parts = parts
+    this.#deps = deps
     this.#seed = hash32(prefix, 6) | 0
-    this.index = new FewKeys(parts.pool, 0)
-    this.#columns = parts.pool
+    this.index = new FewKeys(deps.pool, 0)
+    this.#columns = deps.pool
   }
 
   get name(): string {
@@ -182,7 +182,7 @@ export class Table implements TimerOwner {
     const { chunk, offset, length } = pointer
     const end = offset + valueLength(pointer)
     writer.bytes(chunk?.bytes as Uint8Array, offset, end)
-    if (this.#parts.isSigned) writer.bytes(chunk?.bytes as Uint8Array, end, offset + length - tailLengthBytes)
+    if (this.#deps.isSigned) writer.bytes(chunk?.bytes as Uint8Array, end, offset + length - tailLengthBytes)
   }
 
   keyHashAt(row: number): number {
@@ -213,7 +213,7 @@ export class Table implements TimerOwner {
   }
 
   authorAt(row: number): Author {
-    return this.#parts.authors.at(this.#columns.cells.at(cell.count * row + cell.kind) >>> 2)
+    return this.#deps.authors.at(this.#columns.cells.at(cell.count * row + cell.kind) >>> 2)
   }
 
   // ---- writing
@@ -241,7 +241,7 @@ export class Table implements TimerOwner {
       this.#replace(row, write)
     }
     this.changes++
-    this.#parts.changed(this, row, former)
+    this.#deps.changed(this, row, former)
     return true
   }
 
@@ -275,16 +275,16 @@ export class Table implements TimerOwner {
 
   #replace(row: number, write: Write): void {
     // The author is retained first. Releasing its only entry would free its number, and `#put` would assign another.
-    const author = this.#parts.authors.retain(write.author)
+    const author = this.#deps.authors.retain(write.author)
     this.#release(row)
     this.#put(row, write, this.keyHashAt(row))
-    this.#parts.authors.release(author)
+    this.#deps.authors.release(author)
   }
 
   /** Fills a row that holds nothing. */
   #put(row: number, write: Write, keyHash: number): void {
     const { source, start, end, proof, deadline } = write
-    const { authors, expiry, isSigned, sums, bytes } = this.#parts
+    const { authors, expiry, isSigned, sums, bytes } = this.#deps
     const state = this.#stateOf(write)
     const fingerprint = mix((hashOfStamp(source, start, keyHash) ^ write.author.hash) + end - start)
     const cells = this.#columns.cells
@@ -312,13 +312,13 @@ export class Table implements TimerOwner {
 
   #release(row: number): void {
     const state = this.stateAt(row)
-    this.#parts.sums.count(this.keyHashAt(row), this.fingerprintAt(row), state !== State.value, -1)
-    this.#parts.bytes[state] -= this.bytesAt(row)
+    this.#deps.sums.count(this.keyHashAt(row), this.fingerprintAt(row), state !== State.value, -1)
+    this.#deps.bytes[state] -= this.bytesAt(row)
     if (state === State.value) this.size--
-    this.#parts.authors.release(this.#columns.cells.at(cell.count * row + cell.kind) >>> 2)
+    this.#deps.authors.release(this.#columns.cells.at(cell.count * row + cell.kind) >>> 2)
     this.#columns.heap.release(row)
     const timer = this.#columns.clearDeadline(row)
-    if (timer !== undefined) this.#parts.expiry.cancel(timer)
+    if (timer !== undefined) this.#deps.expiry.cancel(timer)
   }
 
   /** The write of a row, to be stored again in another form. */
@@ -340,7 +340,7 @@ export class Table implements TimerOwner {
     const row = this.find(decodeText(write.key, write.keyStart, write.keyEnd))
     if (row < 0 || this.deadlineAt(row) >= deadline || compareWrites(write, this.#contenderAt(row)) !== 0) return
     this.#replace(row, { ...write, deadline })
-    if (this.stateAt(row) !== State.value) this.#parts.changed(this, row, undefined)
+    if (this.stateAt(row) !== State.value) this.#deps.changed(this, row, undefined)
   }
 
   /** The lifetime of a value has ended. */
@@ -349,7 +349,7 @@ export class Table implements TimerOwner {
     if (this.#holdsMarks) return this.#remove(row)
     const former = this.#contenderAt(row)
     this.#replace(row, this.#endOf(this.#writeAt(row)))
-    this.#parts.changed(this, row, former)
+    this.#deps.changed(this, row, former)
   }
 
   /** Forgets the deletions that have ended, and those that `picks` picks. Two sweeps must not overlap. */
@@ -364,7 +364,7 @@ export class Table implements TimerOwner {
     }
     this.sweepAt = this.#nextSweepAt
     // The compaction of the index waits in the slices, and must come first.
-    if (this.#isOversized && !this.isEmpty) this.#parts.expiry.slices.append(() => this.#shrink())
+    if (this.#isOversized && !this.isEmpty) this.#deps.expiry.slices.append(() => this.#shrink())
   }
 
   #remove(row: number): void {
@@ -378,7 +378,7 @@ export class Table implements TimerOwner {
 
   /** Moves a small table from a former pool to the present one. */
   changePool(): void {
-    if (this.index instanceof FewKeys && this.#columns !== this.#parts.pool) this.#move(this.index.size)
+    if (this.index instanceof FewKeys && this.#columns !== this.#deps.pool) this.#move(this.index.size)
   }
 
   #shrink(): void {
@@ -392,7 +392,7 @@ export class Table implements TimerOwner {
 
   /** Moves all rows to a new range of the pool with room for `capacity` keys; for Infinity, to the large form. */
   #move(capacity: number): void {
-    const { pool, isSigned, hashSeed, expiry } = this.#parts
+    const { pool, isSigned, hashSeed, expiry } = this.#deps
     const isSmall = capacity !== Infinity
     const columns = isSmall ? pool : new RowColumns(isSigned)
     const index = isSmall ? new FewKeys(pool, capacity) : new KeyIndex(hashSeed, columns, expiry.slices)

@@ -18,7 +18,7 @@ const requestsMax = 50
 const textLengthMax = 1_024
 
 /** What a {@link LiveClient} needs of its feed. */
-export interface LiveClientParts {
+export interface LiveClientDeps {
   readonly port: PeerPort
   readonly activity: ActivityStream
   /**
@@ -34,7 +34,7 @@ export interface LiveClientParts {
 /** A client of the feed, with its search, its filter and its backlog. */
 export class LiveClient {
   readonly #socket: WebSocket
-  readonly #parts: LiveClientParts
+  readonly #deps: LiveClientDeps
   readonly #cancelHello: () => void
   #isOpen = false
   /** Whether the peer has closed the connection. Later messages of the client are ignored. */
@@ -50,10 +50,10 @@ export class LiveClient {
   #requestsSince = 0
   #isAlive = true
 
-  constructor(socket: WebSocket, parts: LiveClientParts) {
+  constructor(socket: WebSocket, deps: LiveClientDeps) {
     this.#socket = socket
-    this.#parts = parts
-    this.#cancelHello = parts.port.clock.after(helloMs, () => {
+    this.#deps = deps
+    this.#cancelHello = deps.port.clock.after(helloMs, () => {
       this.end(LiveClose.timeout, `hello must arrive within ${helloMs / 1_000} s`)
     })
     socket.on('message', (data, isBinary) => {
@@ -67,7 +67,7 @@ export class LiveClient {
       this.#cancelHello()
       this.#unlisten()
       this.#isOpen = false
-      parts.closed(this)
+      deps.closed(this)
     })
   }
 
@@ -92,7 +92,7 @@ export class LiveClient {
    */
   *update(delta: Omit<LiveDelta, 'type' | 'at'>, at: number, snapshot: (mayWrite: boolean) => LiveSnapshot): Steps {
     if (!this.#isOpen) return
-    const now = this.#parts.port.clock.now()
+    const now = this.#deps.port.clock.now()
     if (this.#socket.bufferedAmount > unsentBytesMax) {
       this.#isBehind = true
       this.#behindSince ??= now
@@ -145,7 +145,7 @@ export class LiveClient {
 
   #receive(text: string): void {
     if (this.#hasEnded) return
-    const now = this.#parts.port.clock.now()
+    const now = this.#deps.port.clock.now()
     if (now - this.#requestsSince > 1_000) {
       this.#requestsSince = now
       this.#requests = 0
@@ -160,21 +160,21 @@ export class LiveClient {
   #hello({ version, token, want }: Readonly<Record<string, unknown>>): void {
     if (version !== liveVersion) return this.end(LiveClose.version, `version must be ${liveVersion}`)
     try {
-      this.#mayWrite = this.#parts.check(typeof token === 'string' ? token : undefined)
+      this.#mayWrite = this.#deps.check(typeof token === 'string' ? token : undefined)
     } catch {
       return this.end(LiveClose.unauthorized, 'the token is missing or wrong')
     }
     this.#cancelHello()
     this.#isOpen = true
     if (want !== undefined) this.#want(want)
-    this.#parts.ready()
+    this.#deps.ready()
   }
 
   #want(value: unknown): void {
     const want = readWant(value)
     if (!want) return this.#refuse('want must be { keys?: { text?, peer? } | null, stream?: { text?, kinds? } | null }')
     const { keys, stream } = want
-    const { port, activity } = this.#parts
+    const { port, activity } = this.#deps
     if (keys !== undefined) this.#search = keys ? new KeySearch(port, keys) : undefined
     if (stream === undefined) return
     if (stream && this.#filter) return this.#filter.change(stream)

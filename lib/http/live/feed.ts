@@ -32,7 +32,7 @@ const probeMs = 15_000
 const changesMax = 20_000
 
 /** What a {@link LiveFeed} reads. */
-export interface LiveFeedParts {
+export interface LiveFeedDeps {
   readonly port: PeerPort
   readonly members: MemberView
   readonly queue: QueuePoller<QueueOverview>
@@ -43,7 +43,7 @@ export interface LiveFeedParts {
  * updates each client in its own turns of the event loop. Without clients, it only takes a sample every two seconds.
  */
 export class LiveFeed {
-  readonly #parts: LiveFeedParts
+  readonly #deps: LiveFeedDeps
   readonly #queue: QueueStatus
   readonly #tables: LiveTables
   readonly #history: History
@@ -73,10 +73,10 @@ export class LiveFeed {
   #isClosed = false
   #guard: Guard | undefined
 
-  constructor(parts: LiveFeedParts) {
-    this.#parts = parts
-    const { port, members } = parts
-    this.#queue = new QueueStatus(parts.queue, () => port.clock.wall())
+  constructor(deps: LiveFeedDeps) {
+    this.#deps = deps
+    const { port, members } = deps
+    this.#queue = new QueueStatus(deps.queue, () => port.clock.wall())
     this.#tables = new LiveTables({ port, members, queue: this.#queue, membershipUpdates: this.#membershipUpdates })
     this.#history = new History({ port, firstSeen: (name) => members.firstSeen(name) })
     this.#activity = new ActivityStream(port)
@@ -109,7 +109,7 @@ export class LiveFeed {
     this.#guard = guard
     this.#server.handleUpgrade(request, socket, head, (accepted) => {
       const client = new LiveClient(accepted, {
-        port: this.#parts.port,
+        port: this.#deps.port,
         activity: this.#activity,
         check: (token) => checkClient(guard, request, token),
         ready: () => {
@@ -118,7 +118,7 @@ export class LiveFeed {
         closed: (closed) => this.#remove(closed),
       })
       this.#clients.add(client)
-      log('%s: %d clients of the feed', this.#parts.port.name, this.#clients.size)
+      log('%s: %d clients of the feed', this.#deps.port.name, this.#clients.size)
       if (this.#clients.size === 1) this.#start()
     })
   }
@@ -139,7 +139,7 @@ export class LiveFeed {
 
   /** Starts to observe the peer, for the first client. */
   #start(): void {
-    const { port } = this.#parts
+    const { port } = this.#deps
     const { peer } = port
     const changed = (owner: string, key: string): void => this.#note(owner, key)
     peer.on('key:expired', changed).on('delete', changed)
@@ -173,21 +173,21 @@ export class LiveFeed {
   }
 
   #tickSoon(): void {
-    const { clock } = this.#parts.port
+    const { clock } = this.#deps.port
     this.#cancelTick?.()
     this.#cancelTick = clock.after(Math.max(0, this.#tickedAt + tickMs - clock.now()), () => this.#run(this.#tick()))
   }
 
   /** Runs a tick, one step in each turn of the event loop. A step in the timer would share its turn with the next. */
   #run(tick: Steps): void {
-    this.#cancelTick = this.#parts.port.clock.soon(() => {
+    this.#cancelTick = this.#deps.port.clock.soon(() => {
       this.#run(tick)
       if (tick.next().done === true && this.#clients.size > 0) this.#tickSoon()
     })
   }
 
   *#tick(): Steps {
-    const { port } = this.#parts
+    const { port } = this.#deps
     this.#tickedAt = port.clock.now()
     this.#queue.update()
     this.#activity.membershipUpdates(this.#membershipUpdates.update(port.state.membershipMessages(), this.#tickedAt))
@@ -219,12 +219,12 @@ export class LiveFeed {
       yield
       if (!changes) client.overrun()
       else yield* client.changed(changes)
-      yield* client.update(delta, this.#parts.port.clock.wall(), (mayWrite) => this.#snapshot(mayWrite, history))
+      yield* client.update(delta, this.#deps.port.clock.wall(), (mayWrite) => this.#snapshot(mayWrite, history))
     }
   }
 
   #snapshot(mayWrite: boolean, history: readonly Sample[]): LiveSnapshot {
-    const { port } = this.#parts
+    const { port } = this.#deps
     return {
       type: 'snapshot',
       version: liveVersion,
@@ -237,7 +237,7 @@ export class LiveFeed {
   }
 
   #self(mayWrite: boolean): SelfInfo {
-    const { port } = this.#parts
+    const { port } = this.#deps
     const { cluster, phiThreshold, heartbeatIntervalMs } = port.state.view.config
     return {
       name: port.name,
@@ -251,7 +251,7 @@ export class LiveFeed {
   }
 
   #sampleLater(): void {
-    this.#cancelSample = this.#parts.port.clock.after(sampleMs, () => {
+    this.#cancelSample = this.#deps.port.clock.after(sampleMs, () => {
       this.#sample = this.#history.sample()
       this.#sampleLater()
     })

@@ -11,7 +11,7 @@ const delaysMax = 1_024
 const classes = ['news', 'repair', 'liveness'] as const satisfies readonly TrafficClass[]
 
 /** What a {@link History} reads. */
-export interface HistoryParts {
+export interface HistoryDeps {
   readonly port: PeerPort
   /** When this peer discovered another one. Unix ms. */
   readonly firstSeen: (peer: string) => number
@@ -21,7 +21,7 @@ export interface HistoryParts {
 export class History {
   /** The oldest first. At most `samplesMax`. */
   readonly samples: Sample[] = []
-  readonly #parts: HistoryParts
+  readonly #deps: HistoryDeps
   /** Delays since the last sample in ms. At most `delaysMax`. */
   #delays: number[] = []
   #arrivals = 0
@@ -29,10 +29,10 @@ export class History {
   #previous: readonly number[]
   #at: number
 
-  constructor(parts: HistoryParts) {
-    this.#parts = parts
+  constructor(deps: HistoryDeps) {
+    this.#deps = deps
     this.#previous = this.#sent()
-    this.#at = parts.port.clock.now()
+    this.#at = deps.port.clock.now()
   }
 
   notices(batch: readonly Notice[]): void {
@@ -46,7 +46,7 @@ export class History {
    * do not count, because they say nothing about the speed of broadcasts.
    */
   arrived(peer: string, at: number | undefined): void {
-    const { port, firstSeen } = this.#parts
+    const { port, firstSeen } = this.#deps
     if (at === undefined || at < firstSeen(peer)) return
     const delay = Math.max(0, port.clock.wall() - at)
     this.#arrivals++
@@ -57,7 +57,7 @@ export class History {
 
   /** Adds the next sample and returns it. */
   sample(): Sample {
-    const { port } = this.#parts
+    const { port } = this.#deps
     const now = port.clock.now()
     const seconds = Math.max(1, now - this.#at) / 1_000
     const sent = this.#sent()
@@ -86,8 +86,8 @@ export class History {
 
   /** Total bytes sent by class, then the total number of messages. */
   #sent(): readonly number[] {
-    const { sent } = this.#parts.port.state.view.stats
-    const work = this.#parts.port.counters.frames.sent
+    const { sent } = this.#deps.port.state.view.stats
+    const work = this.#deps.port.counters.frames.sent
     const bytes = classes.map((name) => sent[name].bytes)
     const messages = classes.reduce((sum, name) => sum + sent[name].messages, work.messages)
     return [...bytes, work.bytes, messages]

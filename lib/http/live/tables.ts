@@ -34,7 +34,7 @@ const problemsMax = 200
 const unreported = { open: null, waiting: null, listeners: null, shards: null }
 
 /** What {@link LiveTables} reads. */
-export interface LiveTablesParts {
+export interface LiveTablesDeps {
   readonly port: PeerPort
   readonly members: MemberView
   readonly queue: QueueStatus
@@ -43,7 +43,7 @@ export interface LiveTablesParts {
 
 /** The tables of the feed. Each update returns the changes since the previous one. */
 export class LiveTables {
-  readonly #parts: LiveTablesParts
+  readonly #deps: LiveTablesDeps
   readonly #counts: KeyCounts
   readonly #peers = new Table<PeerRow>()
   readonly #membershipUpdates = new Table<MembershipUpdateRow>()
@@ -56,10 +56,10 @@ export class LiveTables {
   readonly #problems = new Table<ProblemRow>()
   readonly #entities = new Table<EntityRow>()
 
-  constructor(parts: LiveTablesParts) {
-    this.#parts = parts
-    this.#counts = new KeyCounts(parts.port)
-    this.#owners = new KeyOwners(parts.port)
+  constructor(deps: LiveTablesDeps) {
+    this.#deps = deps
+    this.#counts = new KeyCounts(deps.port)
+    this.#owners = new KeyOwners(deps.port)
   }
 
   /** All rows at the last update. */
@@ -80,15 +80,15 @@ export class LiveTables {
   /** Reads the state of the peer, in steps. The tables change in the last one. Returns their changes. */
   *update(): Generator<undefined, NonNullable<LiveDelta['tables']>> {
     const shared = this.#shared.update(yield* this.#owners.shared(sharedMax))
-    const members = this.#parts.members.all()
+    const members = this.#deps.members.all()
     const peers = this.#peers.update(this.#peerRows(members))
     const problems = this.#problems.update(problemRows(members))
-    const rumours = this.#membershipUpdates.update(this.#parts.membershipUpdates.rows)
+    const rumours = this.#membershipUpdates.update(this.#deps.membershipUpdates.rows)
     const workers = this.#workers.update(this.#workerRows())
     const entities = this.#entities.update(this.#entityRows())
     const apps = this.#apps.update(this.#appRows())
-    const queues = this.#queues.update(this.#parts.queue.rows)
-    const refusing = this.#parts.port.state.refusals.standing
+    const queues = this.#queues.update(this.#deps.queue.rows)
+    const refusing = this.#deps.port.state.refusals.standing
     const refusals = this.#refusals.update(refusing.map(({ address, reason }) => ({ key: address, reason })))
     return {
       ...(peers && { peers }),
@@ -109,7 +109,7 @@ export class LiveTables {
   }
 
   #peerRows(members: readonly Member[]): PeerRow[] {
-    const { port } = this.#parts
+    const { port } = this.#deps
     this.#counts.begin()
     return members.flatMap(({ name, state, incarnation, since, metadata }) => {
       const detail = port.state.detail(name)
@@ -131,7 +131,7 @@ export class LiveTables {
   }
 
   #workerRows(): WorkerRow[] {
-    const endpoints = this.#parts.port.owned(MessageRouter)?.registry.summary() ?? []
+    const endpoints = this.#deps.port.owned(MessageRouter)?.registry.summary() ?? []
     return endpoints.map(({ service, peer, status, stats, ...offer }) => ({
       key: `${peer} ${service}`,
       service,
@@ -152,7 +152,7 @@ export class LiveTables {
   }
 
   #entityRows(): EntityRow[] {
-    const { port } = this.#parts
+    const { port } = this.#deps
     const router = port.owned(MessageRouter)
     return (router?.registry.entityHosts() ?? []).map(({ type, peer, stats }) => ({
       key: `${peer} ${type}`,
@@ -163,7 +163,7 @@ export class LiveTables {
   }
 
   #appRows(): AppRow[] {
-    return hostedOn(this.#parts.port)
+    return hostedOn(this.#deps.port)
       .apps()
       .flatMap(({ name: app, want, peers }) => {
         const isWanted = want.run

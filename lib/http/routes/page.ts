@@ -6,7 +6,7 @@ import type { Exchange } from '../exchange.js'
 import type { Route } from '../routes.js'
 
 /** What {@link pageRoutes} needs. */
-export interface PageParts {
+export interface PageDeps {
   readonly members: MemberView
   /** The processes of worker apps on this peer. */
   readonly processes: () => readonly string[]
@@ -20,7 +20,7 @@ export interface PageParts {
  * The routes of the dashboard and of the plain page, a list of peers and processes. Clients that accept `text/html` get
  * the dashboard, as browsers do. The dashboard is open to all: it has no data, and needs access to load any.
  */
-export function pageRoutes({ members, processes, now, checkRead }: PageParts): Route[] {
+export function pageRoutes({ members, processes, now, checkRead }: PageDeps): Route[] {
   let dashboard: Promise<Dashboard | undefined> | undefined
   const load = async (): Promise<Dashboard | undefined> => {
     const loaded = await (dashboard ??= Dashboard.load())

@@ -5,7 +5,7 @@ import { listPieces } from '../json-pieces.js'
 import type { Route } from '../routes.js'
 
 /** What {@link peerRoutes} needs. */
-export interface PeerRouteParts {
+export interface PeerRouteDeps {
   readonly members: MemberView
   readonly isDraining: () => boolean
   /** Whether a request may learn about the cluster. */
@@ -13,7 +13,7 @@ export interface PeerRouteParts {
 }
 
 /** Routes for the list of peers and for health checks. */
-export function peerRoutes({ members, isDraining, mayRead }: PeerRouteParts): Route[] {
+export function peerRoutes({ members, isDraining, mayRead }: PeerRouteDeps): Route[] {
   return [
     {
       method: 'GET',

@@ -10,7 +10,7 @@ import * as reports from './reports.js'
 import { restore, type RestoreTarget } from './restore.js'
 import { SavedFile } from './saved-file.js'
 
-export interface LoaderParts extends RestoreTarget {
+export interface LoaderDeps extends RestoreTarget {
   readonly directory: Directory
   readonly cluster: string
   readonly warn: (report: Report) => void
@@ -25,17 +25,17 @@ interface MergedFile {
 
 /** Merges the files of other runs, and removes them once this run has saved their content. */
 export class Loader {
-  readonly #parts: LoaderParts
+  readonly #deps: LoaderDeps
   readonly #directory: Directory
   readonly #warn: (report: Report) => void
   #merged: MergedFile[] = []
   /** The size of each file at the previous {@link Loader.loadAbandoned}. */
   #sizes = new Map<string, number | undefined>()
 
-  constructor(parts: LoaderParts) {
-    this.#parts = parts
-    this.#directory = parts.directory
-    this.#warn = parts.warn
+  constructor(deps: LoaderDeps) {
+    this.#deps = deps
+    this.#directory = deps.directory
+    this.#warn = deps.warn
   }
 
   /** @throws TelepathineError `ERR_OPTION` for an unusable directory, a newer format or another cluster's data */
@@ -83,12 +83,12 @@ export class Loader {
   }
 
   async #load(filter: (name: string) => boolean): Promise<SavedFile[]> {
-    const { cluster, clock } = this.#parts
+    const { cluster, clock } = this.#deps
     const handles = await files.openFiles(this.#directory, filter)
     const loaded = Array.from(handles, ([name, handle]) => new SavedFile(name, handle))
     try {
       for (const file of loaded) await file.scan(this.#pathOf(file.name), cluster)
-      await restore(loaded, this.#parts)
+      await restore(loaded, this.#deps)
     } finally {
       await files.closeFiles(handles)
     }
@@ -110,7 +110,7 @@ export class Loader {
   async protectTombstones(ownName: string | undefined): Promise<void> {
     const names = await this.#directory.list().catch(() => undefined)
     const isShared = names?.some((name) => files.isDataFile(name) && name !== ownName) ?? true
-    this.#parts.store.deletionMsMin = isShared ? files.sharedDeletionMsMin : 0
+    this.#deps.store.deletionMsMin = isShared ? files.sharedDeletionMsMin : 0
   }
 
   async #cleanUp({ name, size, isDamaged }: MergedFile, isSaved: boolean): Promise<void> {

@@ -63,7 +63,7 @@ class AcceptedPush implements HandlerContext {
 }
 
 /** What a {@link PushInbox} needs from its agent. */
-export interface InboxParts {
+export interface InboxDeps {
   readonly port: PeerPort
   /** The dispatcher that already serves the agent's requests. */
   readonly work: Dispatcher
@@ -77,7 +77,7 @@ export interface InboxParts {
  * push outlives its mapper, and a mapper that stays learns the outcome.
  */
 export class PushInbox {
-  readonly #parts: InboxParts
+  readonly #deps: InboxDeps
   readonly #router: MessageRouter
   readonly #requests: LocalService
   /** The accepted pushes. Bounded by the slots and their queue. */
@@ -87,9 +87,9 @@ export class PushInbox {
   #waitingBytes = 0
   #isLeaving = false
 
-  constructor(parts: InboxParts) {
-    const { port, work } = parts
-    this.#parts = parts
+  constructor(deps: InboxDeps) {
+    const { port, work } = deps
+    this.#deps = deps
     this.#router = port.owned(MessageRouter) as MessageRouter
     this.#requests = this.#router.server.services.get(serviceName) as LocalService
     // This service needs no limit of its own, because pushes take the slots of the requests.
@@ -108,7 +108,7 @@ export class PushInbox {
     const waiting = [...this.#pushes].filter(({ isRunning }) => !isRunning)
     this.#isLeaving = true
     for (const push of waiting) this.#end(push, 'ERR_DRAINING')
-    return waiting.length === 0 ? undefined : sleep(this.#parts.port.clock, 0)
+    return waiting.length === 0 ? undefined : sleep(this.#deps.port.clock, 0)
   }
 
   /** Requests and pushes that the agent holds at most. */
@@ -121,7 +121,7 @@ export class PushInbox {
   async stop(graceMs: number): Promise<void> {
     const withdrawn = this.#withdraw({ grace: Infinity })
     const outcomes = Array.from(this.#pushes, ({ outcome }) => outcome)
-    if (graceMs > 0) await settledWithin(this.#parts.port.clock, graceMs, outcomes)
+    if (graceMs > 0) await settledWithin(this.#deps.port.clock, graceMs, outcomes)
     this.abandon()
     this.#unobserve()
     await withdrawn
@@ -132,7 +132,7 @@ export class PushInbox {
     if (this.#isLeaving) return 'ERR_DRAINING'
     const { running, concurrency, waiting, queueMax } = this.#requests.slots
     if (running >= concurrency && (waiting >= queueMax || this.#waitingBytes > waitingBytesMax)) return 'ERR_BUSY'
-    const { clock } = this.#parts.port
+    const { clock } = this.#deps.port
     const leftMs = (call.deadline ?? Infinity) - clock.wall()
     const push = new AcceptedPush(new EncodedValue(input), call, clock.now() + leftMs)
     this.#pushes.add(push)
@@ -154,7 +154,7 @@ export class PushInbox {
     push.isRunning = true
     this.#waitingBytes -= push.request.bytes.length
     const request = push.decode()
-    const running = request && this.#parts.run(Object.freeze({ ...request, from, deadline, signal }))
+    const running = request && this.#deps.run(Object.freeze({ ...request, from, deadline, signal }))
     const outcome = await (running ?? Promise.resolve('ERR_VALUE' as const))
     push.isFinished = true
     this.#end(push, outcome)
@@ -191,10 +191,10 @@ export class PushInbox {
   #report(push: AcceptedPush, code: PushFailure): void {
     const request = push.decode()
     if (request === undefined) return
-    const { name } = this.#parts.port
+    const { name } = this.#deps.port
     // The mapper may have sent a returned push to another agent.
     const maybeExecuted = code === 'ERR_PEER_LOST' || code === 'ERR_DRAINING' || code === 'ERR_NO_WORKER'
     const why = `${name} ${pushFailures[code]}`
-    this.#parts.reporter.report(new LostPushError(request, code, why, { peer: name, maybeExecuted }))
+    this.#deps.reporter.report(new LostPushError(request, code, why, { peer: name, maybeExecuted }))
   }
 }

@@ -17,7 +17,7 @@ const busyMax = 3
 export const outOfReach: Failure = { code: 'ERR_NO_WORKER', message: 'the agent is out of reach' }
 
 /** What a {@link Courier} needs from its mapper. */
-export interface CourierParts {
+export interface CourierDeps {
   readonly clock: Clock
   readonly stalls: StallWatch
   readonly registry: AgentRegistry
@@ -51,25 +51,25 @@ interface Delivery {
 
 /** Takes orders straight to agents: chooses them, waits for room, and replaces an agent that has not begun. */
 export class Courier {
-  readonly #parts: CourierParts
+  readonly #deps: CourierDeps
   readonly #backlog: Backlog<Delivery>
   readonly #attempts = new Set<Promise<void>>()
   #isStopped = false
 
-  constructor(parts: CourierParts) {
-    this.#parts = parts
+  constructor(deps: CourierDeps) {
+    this.#deps = deps
     // A retry must not become part of the action whose push or request has caused it.
-    this.#backlog = new Backlog(parts.clock, (delivery) => outsideRequest(() => this.#proceed(delivery)))
+    this.#backlog = new Backlog(deps.clock, (delivery) => outsideRequest(() => this.#proceed(delivery)))
   }
 
   /** The agents that a request would go to now. */
   choose(type: string, settings: RequestSettings, isEligible?: (agent: KnownAgent) => boolean): readonly KnownAgent[] {
     const { selector, target, tags } = settings
-    let among = this.#parts.registry.candidates(type)
+    let among = this.#deps.registry.candidates(type)
     if (target !== undefined) among = among.filter(({ identity }) => identity === target)
     if (tags !== undefined) among = among.filter((agent) => hasTags(agent, tags))
     if (isEligible !== undefined) among = among.filter(isEligible)
-    return target === undefined ? this.#parts.selector.choose(selector, type, among) : among
+    return target === undefined ? this.#deps.selector.choose(selector, type, among) : among
   }
 
   /** Sends an order to the chosen agents, now or when they have room. */
@@ -96,23 +96,23 @@ export class Courier {
     this.#isStopped = true
     for (const { order, agent, cancelTimer } of this.#backlog.clear()) {
       cancelTimer?.()
-      this.#parts.failed(order, agent, failure)
+      this.#deps.failed(order, agent, failure)
     }
     // A named grace of 0 would also end the jobs that other stops wait for, if the mapper owns the queue.
-    const { pushes, requests } = this.#parts
+    const { pushes, requests } = this.#deps
     await Promise.all([pushes, requests].map((work) => partsOf(work).lifecycle.ownStop.stop(undefined, 0)))
     await Promise.all(this.#attempts)
   }
 
   #place(delivery: Delivery, state: 'new' | 'refused' = 'new'): void {
     const { order } = delivery
-    const { clock } = this.#parts
+    const { clock } = this.#deps
     if (order.waitsForRoom) delivery.lane = laneOf(delivery)
     if (!this.#backlog.has(delivery.lane) && this.#proceed(delivery)) return
     this.#backlog.add(delivery, state === 'refused')
     delivery.cancelTimer = afterLong(clock, (order.dueAt ?? Infinity) - clock.now(), () => {
       if (!this.#backlog.delete(delivery)) return
-      this.#parts.failed(order, delivery.agent, { code: 'ERR_TIMEOUT', message: 'no agent had room in time' })
+      this.#deps.failed(order, delivery.agent, { code: 'ERR_TIMEOUT', message: 'no agent had room in time' })
     })
   }
 
@@ -151,7 +151,7 @@ export class Courier {
       tried,
       isSole,
     } = delivery
-    const known = this.#parts.registry.agents.get(delivery.agent)
+    const known = this.#deps.registry.agents.get(delivery.agent)
     const chosen = known?.isAvailable === true && !tried.has(known.identity) ? known : undefined
     if (!isSole) return chosen
     const agent = chosen ?? this.choose(type, settings, ({ identity }) => !tried.has(identity))[0]
@@ -160,7 +160,7 @@ export class Courier {
   }
 
   #hasRoom({ room, outstanding }: KnownAgent): boolean {
-    return room.isFree(outstanding, this.#parts.clock.now())
+    return room.isFree(outstanding, this.#deps.clock.now())
   }
 
   /** Never rejects. */
@@ -185,14 +185,14 @@ export class Courier {
     // The agent runs an accepted push without its mapper, and reports it if it cannot.
     if (isAccepted && error.code === 'ERR_STOPPED') return
     if (isAccepted) {
-      delivery.order = this.#parts.reopen(order)
+      delivery.order = this.#deps.reopen(order)
       delivery.order.job.addTargets([agent])
     }
     this.#attemptFailed(delivery, agent, error)
   }
 
   async #call(order: Order, { identity, room }: KnownAgent, accepted: () => void): Promise<void> {
-    const { clock, stalls, requests, pushes } = this.#parts
+    const { clock, stalls, requests, pushes } = this.#deps
     const { request, job, settings } = order
     if (request instanceof Error) throw request
     const recovery = stalls.recovery()
@@ -212,7 +212,7 @@ export class Courier {
     const isBusy = error.code === 'ERR_BUSY'
     if (isBusy) agent.room.refused(agent.outstanding)
     const isGivenUp = isBusy && !order.waitsForRoom && ++delivery.busyCount >= busyMax
-    if (this.#isStopped || isGivenUp || !isNotStarted(error)) return this.#parts.failed(order, agent.identity, error)
+    if (this.#isStopped || isGivenUp || !isNotStarted(error)) return this.#deps.failed(order, agent.identity, error)
     if (!isBusy || !order.waitsForRoom) delivery.tried.add(agent.identity)
     delivery.lastFailure = isBusy && order.waitsForRoom ? undefined : error
     this.#place(delivery, 'refused')
@@ -221,8 +221,8 @@ export class Courier {
   #giveUp({ order, agent, isSole, cancelTimer }: Delivery, failure: Failure): void {
     cancelTimer?.()
     const isStranded = isSole && failure.code !== 'ERR_BUSY' && failure.code !== 'ERR_HANDLER'
-    if (isStranded && !this.#isStopped) this.#parts.stranded(order, agent, failure)
-    else this.#parts.failed(order, agent, failure)
+    if (isStranded && !this.#isStopped) this.#deps.stranded(order, agent, failure)
+    else this.#deps.failed(order, agent, failure)
   }
 }
 

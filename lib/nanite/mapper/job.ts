@@ -29,7 +29,7 @@ export interface MissingAgent {
 }
 
 /** What a {@link Job} needs from its mapper. */
-export interface JobParts<T> {
+export interface JobDeps<T> {
   readonly token: string
   readonly type: string
   readonly callback: Callback<T> | undefined
@@ -59,17 +59,17 @@ export class Job<T = unknown> {
    * kept here, but handlers receive all of them.
    */
   readonly intermediate_state: Record<string, Record<string, unknown[]>> = {}
-  readonly #parts: JobParts<T>
+  readonly #deps: JobDeps<T>
   /** Callbacks run in the context of their request, also from the timers that all requests share. */
   readonly #context = new AsyncResource('telepathine:job')
   #intermediateResults = 0
   #isCompleted = false
 
   /** @internal */
-  constructor(parts: JobParts<T>) {
-    this.#parts = parts
-    this.token = parts.token
-    this.type = parts.type
+  constructor(deps: JobDeps<T>) {
+    this.#deps = deps
+    this.token = deps.token
+    this.type = deps.type
   }
 
   /** Whether every agent has either responded or been reported as missing. */
@@ -129,21 +129,21 @@ export class Job<T = unknown> {
     if (at !== -1) this.targets.splice(at, 1)
     if (this.targets.length > 0 || this.#isCompleted) return
     this.#isCompleted = true
-    this.#parts.completed()
-    if (this.#parts.callback !== undefined) this.#call(this.#parts.callback, [this.results, this])
+    this.#deps.completed()
+    if (this.#deps.callback !== undefined) this.#call(this.#deps.callback, [this.results, this])
   }
 
   #handlerOf(key: string): IntermediateHandler | undefined {
-    const { handler } = this.#parts
+    const { handler } = this.#deps
     if (typeof handler !== 'object') return handler
     return Object.hasOwn(handler, key) ? handler[key] : handler['*']
   }
 
   #call(run: (...values: never[]) => unknown, values: readonly unknown[]): void {
     try {
-      Promise.resolve(this.#context.runInAsyncScope(() => run(...(values as never[])))).catch(this.#parts.failed)
+      Promise.resolve(this.#context.runInAsyncScope(() => run(...(values as never[])))).catch(this.#deps.failed)
     } catch (error) {
-      this.#parts.failed(error)
+      this.#deps.failed(error)
     }
   }
 }

@@ -7,7 +7,7 @@ import type { PendingOrders } from './pending.js'
 import { decodeOutcome, queuedName } from '../wire.js'
 
 /** What {@link QueuedOrders} need from their mapper. */
-export interface QueuedParts {
+export interface QueuedDeps {
   readonly clock: Clock
   readonly work: Dispatcher
   readonly pending: PendingOrders
@@ -16,30 +16,30 @@ export interface QueuedParts {
 
 /** Sends the orders of a mapper through the durable queue. */
 export class QueuedOrders {
-  readonly #parts: QueuedParts
+  readonly #deps: QueuedDeps
   /** Orders whose outcome is open, and the controllers that end the wait for it. */
   readonly #open = new Map<Order, AbortController>()
 
-  constructor(parts: QueuedParts) {
-    this.#parts = parts
+  constructor(deps: QueuedDeps) {
+    this.#deps = deps
   }
 
   /** Any consumer may take a queued request, so a target or tags cannot be respected there. */
   canTake({ target, tags }: RequestSettings): boolean {
-    return this.#parts.work.hasQueue && target === undefined && tags === undefined
+    return this.#deps.work.hasQueue && target === undefined && tags === undefined
   }
 
   /** @throws TelepathineError `ERR_OPTION` if a request cannot be persistent */
   check(settings: RequestSettings): void {
     if (this.canTake(settings)) return
     const example = 'new Mapper(peer, { queue: await openQueue(url) })'
-    const rule = this.#parts.work.hasQueue ? 'with a target or tags' : `without a queue: ${example}`
+    const rule = this.#deps.work.hasQueue ? 'with a target or tags' : `without a queue: ${example}`
     throw new TelepathineError('ERR_OPTION', `persistent must be false ${rule}`)
   }
 
   /** Stores an order, and passes its outcome to its job. Never rejects. */
   async add(order: Order): Promise<void> {
-    const { clock, work, pending } = this.#parts
+    const { clock, work, pending } = this.#deps
     const { job, request, settings, dueAt = Infinity } = order
     const leftMs = dueAt - clock.now()
     const controller = new AbortController()
@@ -86,6 +86,6 @@ export class QueuedOrders {
   #fail(order: Order, agent: string, code: Failure['code'], message: string): void {
     this.#open.get(order)?.abort()
     const isSafe = order.job.completed && code === 'ERR_STOPPED'
-    if (this.#open.delete(order) && !isSafe) this.#parts.failed(order, agent, { code, message, maybeExecuted: true })
+    if (this.#open.delete(order) && !isSafe) this.#deps.failed(order, agent, { code, message, maybeExecuted: true })
   }
 }

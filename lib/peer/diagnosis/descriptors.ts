@@ -1,5 +1,5 @@
 import type { Finding, Problem } from '../health/problems.js'
-import type { CheckParts } from './parts.js'
+import type { CheckDeps } from './deps.js'
 
 const subject = 'file descriptors'
 /** A busy server frees a descriptor now and then, so the problem outlasts a few successful checks. */
@@ -17,7 +17,7 @@ const explanations = {
 } satisfies Record<string, Pick<Finding, 'cause' | 'remedy'>>
 
 /** Reports a lack of file descriptors, which the other checks would mistake for a wrong key, address or firewall. */
-export function checkDescriptors({ transport, problems }: CheckParts): void {
+export function checkDescriptors({ transport, problems }: CheckDeps): void {
   const code = transport.descriptorShortage?.()
   if (code !== undefined) problems.report({ kind: 'limit', subject, ...explanations[code] }, lastsMs)
 }

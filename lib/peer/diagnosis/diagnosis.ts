@@ -8,7 +8,7 @@ import { checkDescriptors, shortageIn } from './descriptors.js'
 import { LagCheck } from './lag.js'
 import { LimitCheck } from './limits.js'
 import { MissedEventCheck } from './missed-events.js'
-import type { CheckParts } from './parts.js'
+import type { CheckDeps } from './deps.js'
 import { PathCheck } from './paths.js'
 import { RefusalCheck } from './refusals.js'
 import { advertKey, advertName, decodeProblems, encodeProblems } from './reports.js'
@@ -16,7 +16,7 @@ import { SeedCheck } from './seeds.js'
 import { StandstillCheck } from './standstill.js'
 
 /** What a {@link Diagnosis} uses of its peer. */
-export interface DiagnosisParts extends CheckParts {
+export interface DiagnosisDeps extends CheckDeps {
   readonly pulse: Pulse
   /** False for a simulated peer. */
   readonly isReal: boolean
@@ -45,7 +45,7 @@ const backlogMs = 2_000
 
 /** Looks for problems while a peer runs, and exchanges them with the other peers. */
 export class Diagnosis {
-  readonly #parts: DiagnosisParts
+  readonly #deps: DiagnosisDeps
   /** The problems of other peers. Only peers with problems have an entry. */
   readonly #reported = new Map<string, readonly Problem[]>()
   #publishedRevision = 0
@@ -59,13 +59,13 @@ export class Diagnosis {
   #checkedAt = Infinity
   #wokeAt = -Infinity
 
-  constructor(parts: DiagnosisParts) {
-    this.#parts = parts
+  constructor(deps: DiagnosisDeps) {
+    this.#deps = deps
   }
 
   /** The problems of this peer, or those that another live peer has reported. */
   of(peer: string): readonly Problem[] {
-    const { view, problems } = this.#parts
+    const { view, problems } = this.#deps
     if (peer === view.name) return problems.standing
     const reported = this.#reported.get(peer)
     const state = reported && view.peer(peer)?.state
@@ -75,28 +75,28 @@ export class Diagnosis {
   /** Whether a stall of this process explains a rejection: the datagram grew old in the socket. */
   explains(cause: RejectionCause): boolean {
     if (cause !== 'security:clock') return false
-    const now = this.#parts.clock.now()
+    const now = this.#deps.clock.now()
     return this.#stillMs(now) >= stallMsMin || now < this.#wokeAt + backlogMs
   }
 
   started(): void {
-    const parts = this.#parts
-    parts.problems.isWatching = true
+    const deps = this.#deps
+    deps.problems.isWatching = true
     const lacksDescriptors = (peer: string): boolean => this.#lacksDescriptors(peer)
     this.#checks = {
-      seeds: new SeedCheck(parts),
-      paths: new PathCheck(parts, () => this.#complainants(), lacksDescriptors),
-      standstill: new StandstillCheck(parts, lacksDescriptors),
-      lag: new LagCheck(parts),
-      refusals: new RefusalCheck(parts),
-      limits: new LimitCheck(parts),
-      missed: new MissedEventCheck(parts, (peer) => this.of(peer)),
+      seeds: new SeedCheck(deps),
+      paths: new PathCheck(deps, () => this.#complainants(), lacksDescriptors),
+      standstill: new StandstillCheck(deps, lacksDescriptors),
+      lag: new LagCheck(deps),
+      refusals: new RefusalCheck(deps),
+      limits: new LimitCheck(deps),
+      missed: new MissedEventCheck(deps, (peer) => this.of(peer)),
     }
     this.#arm()
   }
 
   stopping(): void {
-    const { problems } = this.#parts
+    const { problems } = this.#deps
     this.#cancel?.()
     this.#dueAt = this.#checkedAt = Infinity
     this.#checks?.missed.check()
@@ -120,7 +120,7 @@ export class Diagnosis {
 
   linkDown(peer: string, how: LinkDown): void {
     if (how === 'closed') return
-    if (how === 'unreachable') checkDescriptors(this.#parts)
+    if (how === 'unreachable') checkDescriptors(this.#deps)
     this.#checks?.seeds.failed(peer, how)
     this.#checks?.paths.doubt(peer)
   }
@@ -134,21 +134,21 @@ export class Diagnosis {
 
   /** Whether connections to a peer fail because either side has run out of file descriptors. */
   #lacksDescriptors(peer: string): boolean {
-    return shortageIn([...this.#parts.problems.standing, ...this.of(peer)]) !== undefined
+    return shortageIn([...this.#deps.problems.standing, ...this.of(peer)]) !== undefined
   }
 
   /** Publishes the problems of this peer if they have changed. */
   #publish(): void {
-    const parts = this.#parts
-    const { revision } = parts.problems
+    const deps = this.#deps
+    const { revision } = deps.problems
     if (revision === this.#publishedRevision) return
-    const value = encodeProblems(parts.problems.standing)
+    const value = encodeProblems(deps.problems.standing)
     try {
-      if ((value !== undefined || this.#isAdvertised) && !parts.advertise(advertName, value)) return
+      if ((value !== undefined || this.#isAdvertised) && !deps.advertise(advertName, value)) return
       this.#isAdvertised = value !== undefined
     } catch {
       // a small maxValueBytes has no room for the list, and an outdated list must not stay
-      this.#isAdvertised &&= !parts.advertise(advertName, undefined)
+      this.#isAdvertised &&= !deps.advertise(advertName, undefined)
     }
     this.#publishedRevision = revision
   }
@@ -161,7 +161,7 @@ export class Diagnosis {
   }
 
   #arm(): void {
-    const { clock, pulse } = this.#parts
+    const { clock, pulse } = this.#deps
     const now = clock.now()
     this.#checkedAt = now
     // Checks keep a fixed rhythm even if one runs a little early or late, because they measure time in intervals.
@@ -170,7 +170,7 @@ export class Diagnosis {
   }
 
   #check(): void {
-    const { clock, problems } = this.#parts
+    const { clock, problems } = this.#deps
     const now = clock.now()
     const stillMs = this.#stillMs(now)
     const checks = this.#checks
@@ -181,7 +181,7 @@ export class Diagnosis {
       if (problems.counts.stall > 0) checks?.missed.check()
       this.#stalled(stillMs, now)
     } else {
-      checkDescriptors(this.#parts)
+      checkDescriptors(this.#deps)
       checks?.seeds.check(checkMs)
       this.#warnWithoutLogger()
       checks?.paths.check(checkMs)
@@ -196,8 +196,8 @@ export class Diagnosis {
 
   /** Prints why the peer can't connect. Metrics and the dashboard already show that as a problem. */
   #warnWithoutLogger(): void {
-    if (!this.#parts.isReal || this.#parts.problems.hasLogger) return
-    const shortage = shortageIn(this.#parts.problems.standing)
+    if (!this.#deps.isReal || this.#deps.problems.hasLogger) return
+    const shortage = shortageIn(this.#deps.problems.standing)
     const warning = shortage ? ({ ...shortage, code: 'ERR_OVERLOAD' } as const) : this.#checks?.seeds.warning()
     if (warning === undefined || this.#warned.has(warning.subject)) return
     this.#warned.add(warning.subject)
@@ -206,11 +206,11 @@ export class Diagnosis {
 
   /** Time since this process was last seen running. */
   #stillMs(now: number): number {
-    return now - Math.max(this.#checkedAt, this.#parts.pulse.beatAt)
+    return now - Math.max(this.#checkedAt, this.#deps.pulse.beatAt)
   }
 
   #stalled(stillMs: number, now: number): void {
-    const { problems } = this.#parts
+    const { problems } = this.#deps
     // On average, the stall began halfway between two heartbeats.
     const seconds = Math.round((stillMs - checkMs / 4) / 1_000)
     this.#wokeAt = now
@@ -228,7 +228,7 @@ export class Diagnosis {
 
   /** The live peers that cannot reach this one. */
   #complainants(): string[] {
-    const { name } = this.#parts.view
+    const { name } = this.#deps.view
     return [...this.#reported.keys()].filter((peer) =>
       this.of(peer).some(({ kind, subject }) => kind === 'address' && subject === name),
     )

@@ -1,20 +1,20 @@
-import { type CheckParts, conditionLastsMs, firstFew } from './parts.js'
+import { type CheckDeps, conditionLastsMs, firstFew } from './deps.js'
 
 /** A burst or a short outage is over sooner. */
 const patienceMs = 5_000
 
 /** Finds the peers that stay behind this peer's updates, and notices when this peer stays behind others. */
 export class LagCheck {
-  readonly #parts: CheckParts
+  readonly #deps: CheckDeps
   /** Since when each peer has lagged, this one included. */
   #since = new Map<string, number>()
 
-  constructor(parts: CheckParts) {
-    this.#parts = parts
+  constructor(deps: CheckDeps) {
+    this.#deps = deps
   }
 
   check(now: number): void {
-    const { view } = this.#parts
+    const { view } = this.#deps
     const lags = view.lags(now)
     if (lags === undefined && this.#since.size === 0) return
     const { readers = [], owners = [] } = lags ?? {}
@@ -30,6 +30,6 @@ export class LagCheck {
 
   #report(subject: string, cause: string): void {
     const remedy = 'if it lasts, write less, or check the bandwidth and the event loop of the peer that lags'
-    this.#parts.problems.report({ kind: 'lag', subject, cause, remedy }, conditionLastsMs)
+    this.#deps.problems.report({ kind: 'lag', subject, cause, remedy }, conditionLastsMs)
   }
 }

@@ -1,4 +1,4 @@
-import type { CheckParts } from './parts.js'
+import type { CheckDeps } from './deps.js'
 
 /** Counting takes time with the number of peers. */
 const everyMs = 5_000
@@ -8,21 +8,21 @@ const reachedShare = 0.98
 
 /** Finds the limits of a peer that are near or reached. */
 export class LimitCheck {
-  readonly #parts: CheckParts
+  readonly #deps: CheckDeps
   /** Options that were reported as near. */
   readonly #near = new Set<string>()
   #dueAt = 0
   #refused: number
 
-  constructor(parts: CheckParts) {
-    this.#parts = parts
-    this.#refused = parts.view.stats.refused
+  constructor(deps: CheckDeps) {
+    this.#deps = deps
+    this.#refused = deps.view.stats.refused
   }
 
   check(now: number): void {
     if (now < this.#dueAt) return
     this.#dueAt = now + everyMs
-    const { view, problems } = this.#parts
+    const { view, problems } = this.#deps
     const { config, tableStats: shared } = view
     const { refused } = view.stats
     const { own, members } = view.census(now)
@@ -44,7 +44,7 @@ export class LimitCheck {
     if (used < nearShare * limit) return void this.#near.delete(option)
     const state = used < reachedShare * limit ? 'near' : 'reached'
     const cause = `the limit ${option} is ${state}: ${used} of ${limit}`
-    const { problems } = this.#parts
+    const { problems } = this.#deps
     // The second line needs a subject of its own. The first problem is not over then.
     const subject = state === 'reached' && this.#near.has(option) ? `${option} reached` : option
     if (state === 'near') this.#near.add(option)

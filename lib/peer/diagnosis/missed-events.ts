@@ -1,17 +1,17 @@
 import type { Finding, Problem } from '../health/problems.js'
-import type { CheckParts } from './parts.js'
+import type { CheckDeps } from './deps.js'
 
 /**
  * Names the cause of missed events. The gap looks the same whether they expired or `maxEventBytes` dropped them. So the
  * report waits for the next check, when a stall or a full log has shown.
  */
 export class MissedEventCheck {
-  readonly #parts: CheckParts
+  readonly #deps: CheckDeps
   readonly #problemsOf: (peer: string) => readonly Problem[]
   readonly #senders = new Set<string>()
 
-  constructor(parts: CheckParts, problemsOf: (peer: string) => readonly Problem[]) {
-    this.#parts = parts
+  constructor(deps: CheckDeps, problemsOf: (peer: string) => readonly Problem[]) {
+    this.#deps = deps
     this.#problemsOf = problemsOf
   }
 
@@ -22,12 +22,12 @@ export class MissedEventCheck {
   check(): void {
     for (const sender of this.#senders) {
       this.#senders.delete(sender)
-      this.#parts.problems.report(this.#explain(sender))
+      this.#deps.problems.report(this.#explain(sender))
     }
   }
 
   #explain(sender: string): Finding {
-    const { view } = this.#parts
+    const { view } = this.#deps
     const isFull =
       view.eventBytesOf(sender) >= view.config.maxEventBytes / 2 ||
       this.#problemsOf(sender).some(({ subject }) => subject === 'maxEventBytes')

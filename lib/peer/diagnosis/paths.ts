@@ -1,5 +1,5 @@
 import { isLoopback, parseAddress } from '../../net/address/address.js'
-import { type CheckParts, conditionLastsMs, firstFew } from './parts.js'
+import { type CheckDeps, conditionLastsMs, firstFew } from './deps.js'
 
 /**
  * Heartbeats for which an observer must leave datagrams unanswered. While other datagrams arrive it takes many, because
@@ -30,7 +30,7 @@ interface Doubt {
  * Only other peers can see that an address is wrong. Its owner learns that from their reports.
  */
 export class PathCheck {
-  readonly #parts: CheckParts
+  readonly #deps: CheckDeps
   readonly #complainants: () => readonly string[]
   readonly #lacksDescriptors: (peer: string) => boolean
   readonly #doubts = new Map<string, Doubt>()
@@ -40,21 +40,21 @@ export class PathCheck {
   #silentMs = 0
 
   /** @param complainants returns the peers that cannot reach this one */
-  constructor(parts: CheckParts, complainants: () => readonly string[], lacksDescriptors: (peer: string) => boolean) {
-    this.#parts = parts
+  constructor(deps: CheckDeps, complainants: () => readonly string[], lacksDescriptors: (peer: string) => boolean) {
+    this.#deps = deps
     this.#complainants = complainants
     this.#lacksDescriptors = lacksDescriptors
   }
 
   /** Tests the address of a peer, if that peer is alive. */
   doubt(peer: string): void {
-    const { transport, clock } = this.#parts
+    const { transport, clock } = this.#deps
     if (transport.reaches === undefined || this.#doubts.has(peer) || this.#doubts.size >= doubtsMax) return
     if (this.#isAlive(peer)) this.#doubts.set(peer, { failures: 0, dueAt: clock.now() })
   }
 
   check(passedMs: number): void {
-    const { view, transport } = this.#parts
+    const { view, transport } = this.#deps
     const { udp } = view.config
     const before = this.#unprovenMs
     this.#unprovenMs = new Map(view.observersWithoutUDP.map((peer) => [peer, (before.get(peer) ?? 0) + passedMs]))
@@ -67,7 +67,7 @@ export class PathCheck {
   }
 
   #checkAddress(peer: string, doubt: Doubt): void {
-    const { view, transport, clock, problems } = this.#parts
+    const { view, transport, clock, problems } = this.#deps
     if (!this.#isAlive(peer)) return void this.#doubts.delete(peer)
     if (this.#lacksDescriptors(peer)) doubt.failures = 0
     if (doubt.failures >= failuresMin) {
@@ -99,7 +99,7 @@ export class PathCheck {
     const {
       view: { name },
       problems,
-    } = this.#parts
+    } = this.#deps
     const peers = this.#complainants()
     if (peers.length === 0) return false
     problems.report(
@@ -117,7 +117,7 @@ export class PathCheck {
   }
 
   #checkUDP(): void {
-    const { view, transport, clock, problems } = this.#parts
+    const { view, transport, clock, problems } = this.#deps
     const { heartbeatIntervalMs } = view.config
     const patienceMs = (beats: number): number => Math.max(patienceMsMin, beats * heartbeatIntervalMs)
     const isSilent = this.#silentMs >= patienceMs(beatsWithoutAny)
@@ -143,7 +143,7 @@ export class PathCheck {
   }
 
   #isAlive(peer: string): boolean {
-    const { view } = this.#parts
+    const { view } = this.#deps
     // A stopping peer may refuse connections on purpose.
     return view.peer(peer)?.state === 'alive' && !view.hasClosedPort(peer)
   }

@@ -2,7 +2,7 @@ import type { RejectionCause } from '../../common/pure/rejection-cause.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import type { Finding, ProblemKind } from '../health/problems.js'
 import { blockedRemedy } from '../health/seed-refusals.js'
-import type { CheckParts } from './parts.js'
+import type { CheckDeps } from './deps.js'
 
 /** A refusal counts once it has recurred for this long. A peer that is killed can break off a handshake or two. */
 const recursMs = 3_000
@@ -12,16 +12,16 @@ const sourcesMax = 256
 
 /** Turns rejections that recur into problems: another key, another cluster, a wrong clock, a limit. */
 export class RefusalCheck {
-  readonly #parts: CheckParts
+  readonly #deps: CheckDeps
   /** By kind and host. */
   readonly #sources = new Map<string, { readonly firstAt: number; lastAt: number }>()
 
-  constructor(parts: CheckParts) {
-    this.#parts = parts
+  constructor(deps: CheckDeps) {
+    this.#deps = deps
   }
 
   add(address: string, reason: string, cause: RejectionCause): void {
-    const { clock, problems } = this.#parts
+    const { clock, problems } = this.#deps
     // the port of an incoming connection changes each time
     const host = address.replace(/:\d+$/, '')
     const finding = this.#explain(host, reason, cause)
@@ -72,7 +72,7 @@ export class RefusalCheck {
       case 'security:closed':
         return found('key', 'rejects connections', 'check its log, and that the options network, tls and cluster match')
       case 'security':
-        return this.#parts.view.config.identified
+        return this.#deps.view.config.identified
           ? found('key', 'fails the check of certificates', 'give all peers valid certificates of one authority in tls')
           : found('key', 'has another key, or none', 'give all peers the same options network and cluster')
       default:

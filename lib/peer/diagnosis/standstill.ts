@@ -1,4 +1,4 @@
-import { type CheckParts, conditionLastsMs, firstFew } from './parts.js'
+import { type CheckDeps, conditionLastsMs, firstFew } from './deps.js'
 
 /** Repairs and the replacement of a dead connection take a few seconds. */
 const patienceMs = 15_000
@@ -21,17 +21,17 @@ interface Wait {
  * wait behind a long upload. A missing answer therefore counts only once that connection has failed.
  */
 export class StandstillCheck {
-  readonly #parts: CheckParts
+  readonly #deps: CheckDeps
   readonly #lacksDescriptors: (peer: string) => boolean
   readonly #waits = new Map<string, Wait>()
 
-  constructor(parts: CheckParts, lacksDescriptors: (peer: string) => boolean) {
-    this.#parts = parts
+  constructor(deps: CheckDeps, lacksDescriptors: (peer: string) => boolean) {
+    this.#deps = deps
     this.#lacksDescriptors = lacksDescriptors
   }
 
   check(passedMs: number): void {
-    const { view, transport } = this.#parts
+    const { view, transport } = this.#deps
     const awaited = view.awaited()
     if (awaited === undefined || transport.progressOf === undefined) {
       if (this.#waits.size > 0) this.#waits.clear()
@@ -59,7 +59,7 @@ export class StandstillCheck {
 
   /** A blocked process sends no heartbeats either, so only the time between regular heartbeats counts. */
   #isOverdue(wait: Wait, peer: string, passedMs: number): boolean {
-    const { view } = this.#parts
+    const { view } = this.#deps
     const beat = view.peer(peer)?.beat ?? 0
     wait.silentMs += passedMs
     if (beat !== wait.beat) {
@@ -72,7 +72,7 @@ export class StandstillCheck {
   }
 
   #report(peers: readonly string[]): void {
-    const { view, problems } = this.#parts
+    const { view, problems } = this.#deps
     // A log whose signature is refused stands still too, and that problem names the cause.
     if (view.config.identified && problems.counts.key > 0) return
     problems.report(

@@ -18,7 +18,7 @@ import { Topics, type Subscription } from './topics.js'
 type Handler = (...values: never[]) => unknown
 
 /** What {@link Delivery} uses of its peer. */
-export interface DeliveryParts {
+export interface DeliveryDeps {
   readonly announcer: Announcer
   readonly reporter: Reporter
   readonly gossip: Gossip
@@ -41,34 +41,34 @@ export class Delivery {
   /** Handlers of `know`, called with `(peer, value, key, expiresAt)`. */
   readonly knows = new Topics<Handler>()
   readonly beliefs: Beliefs
-  readonly #parts: DeliveryParts
+  readonly #deps: DeliveryDeps
   /** The expiries of own keys that a stop has cut off. They precede the first batch after the next start. */
   readonly #postponed: Notice[] = []
 
-  constructor(parts: DeliveryParts) {
-    this.#parts = parts
-    const { gossip, clock, state } = parts
+  constructor(deps: DeliveryDeps) {
+    this.#deps = deps
+    const { gossip, clock, state } = deps
     this.beliefs = new Beliefs({
-      reporter: parts.reporter,
+      reporter: deps.reporter,
       gossip,
       clock,
-      isRunning: () => parts.lifecycle.isRunning,
-      delayJoined: () => parts.lifecycle.delayJoined(),
-      deletionOf: (key) => parts.deletionOf(key),
-      wrote: () => parts.wrote(),
+      isRunning: () => deps.lifecycle.isRunning,
+      delayJoined: () => deps.lifecycle.delayJoined(),
+      deletionOf: (key) => deps.deletionOf(key),
+      wrote: () => deps.wrote(),
       adopted: (handlers, peer, key, value, deadline) => {
         const decoded = state.decode(peer, value, stampBytes)
         if (decoded === undecodable) return
         // One request's `believe` or `set` can run other requests' handlers, which must not see its async context.
         outsideRequest(() => this.#call(handlers, key, [peer, decoded, key, state.unixTime(deadline)]))
       },
-      failed: (error) => parts.announcer.report(error),
+      failed: (error) => deps.announcer.report(error),
     })
   }
 
   /** Delivers a batch. While the peer leaves, only notices about omitted entries are delivered. */
   notices(batch: readonly Notice[]): void {
-    const { lifecycle, gossip, stamps } = this.#parts
+    const { lifecycle, gossip, stamps } = this.#deps
     const all = this.#postponed.length > 0 && lifecycle.isRunning ? [...this.#postponed.splice(0), ...batch] : batch
     /** Cached until the next delivery, because only a handler can add a listener or stop the peer during the batch. */
     let ignoresKeys: boolean | undefined
@@ -86,13 +86,13 @@ export class Delivery {
   }
 
   #hasNoKeyHandler(): boolean {
-    const { announcer } = this.#parts
+    const { announcer } = this.#deps
     return this.knows.isEmpty && this.beliefs.isEmpty && !announcer.isHeard('set') && !announcer.isWanted('set')
   }
 
   /** Reports a key of another peer. */
   set(peer: string, key: string, value: unknown, expiresAt: number | undefined, knows = this.knows.find(key)): void {
-    const { announcer } = this.#parts
+    const { announcer } = this.#deps
     this.#call(knows, key, [peer, value, key, expiresAt])
     announcer.announce('set', peer, key, value, expiresAt)
     announcer.announceIn('set', key, peer, value, expiresAt)
@@ -100,14 +100,14 @@ export class Delivery {
 
   /** Reports to observers that `set` and `say` return false, or true again. */
   backpressure(state: BackpressureMessage['state']): void {
-    if (channel.backpressure.hasSubscribers) channel.backpressure.publish({ self: this.#parts.gossip.view.name, state })
+    if (channel.backpressure.hasSubscribers) channel.backpressure.publish({ self: this.#deps.gossip.view.name, state })
   }
 
   #deliver(notice: Notice): void {
     const { kind } = notice
     const key = 'key' in notice ? userKey(notice.key) : ''
     if (key === undefined) return
-    const { announcer, gossip } = this.#parts
+    const { announcer, gossip } = this.#deps
     const self = gossip.view.name
     switch (kind) {
       case 'set':
@@ -138,13 +138,13 @@ export class Delivery {
         if (channel.trust.hasSubscribers) channel.trust.publish({ self, peer: notice.peer })
         return
       case 'rejected':
-        return this.#parts.rejected(notice.from, notice.reason, notice.cause)
+        return this.#deps.rejected(notice.from, notice.reason, notice.cause)
       case 'drain':
         this.backpressure('drained')
         this.beliefs.settle()
         return void announcer.announce('drain')
       case 'joined':
-        return this.#parts.lifecycle.hasJoined()
+        return this.#deps.lifecycle.hasJoined()
       case 'founded':
         return
       case 'incomplete':
@@ -162,13 +162,13 @@ export class Delivery {
     const bytes = cause === 'maxValueBytes' ? limit - stampBytes : limit
     const why = cause === 'source' ? 'that of the peer that passed them on' : `its ${cause} is ${bytes}`
     const reason = `${by} leaves out entries of ${owner} that are over the limit: ${why}`
-    this.#parts.rejected(by === this.#parts.gossip.view.name ? owner : by, reason, 'size:entries')
+    this.#deps.rejected(by === this.#deps.gossip.view.name ? owner : by, reason, 'size:entries')
     const remedy = 'give all peers the same limits'
-    this.#parts.reporter.report({ code: 'ERR_TOO_LARGE', subject: reason, cause: reason, remedy })
+    this.#deps.reporter.report({ code: 'ERR_TOO_LARGE', subject: reason, cause: reason, remedy })
   }
 
   #deliverSet(peer: string, key: string, value: Uint8Array, deadline: number | undefined): void {
-    const { announcer, state, stamps } = this.#parts
+    const { announcer, state, stamps } = this.#deps
     stamps.see(value)
     this.beliefs.take(peer, key, value, deadline)
     const knows = this.knows.find(key)
@@ -178,7 +178,7 @@ export class Delivery {
   }
 
   #deliverEvent(peer: string, event: string, value: Uint8Array): void {
-    const { announcer, state } = this.#parts
+    const { announcer, state } = this.#deps
     const heard = this.hears.find(event)
     if (heard.length === 0 && !announcer.isWanted('say')) return
     const data = state.decode(peer, value, 0)
@@ -188,14 +188,14 @@ export class Delivery {
   }
 
   #deliverExpired(peer: string, key: string, value: Uint8Array, deadline: number): void {
-    const { announcer, state } = this.#parts
+    const { announcer, state } = this.#deps
     if (!announcer.isWanted('key')) return
     const decoded = state.decode(peer, value, stampBytes)
     if (decoded !== undecodable) announcer.announceIn('key', 'expired', peer, key, decoded, state.unixTime(deadline))
   }
 
   #deliverPeer(name: string, incarnation: number, encoded: Uint8Array): void {
-    const { announcer, gossip, state } = this.#parts
+    const { announcer, gossip, state } = this.#deps
     if (channel.new.hasSubscribers) channel.new.publish({ self: gossip.view.name, peer: name })
     const { host: address, port } = parseAddress(name)
     const metadata = encoded.length === 0 ? undefined : state.decode(name, encoded, 0)
@@ -204,7 +204,7 @@ export class Delivery {
   }
 
   #call(subscriptions: readonly Subscription<Handler>[], name: string, values: readonly unknown[]): void {
-    const { announcer } = this.#parts
+    const { announcer } = this.#deps
     for (const { active, handler } of subscriptions) if (active) announcer.call(handler, name, values)
   }
 }

@@ -9,7 +9,7 @@ import type { Rejections } from './rejections.js'
 import { setAt } from '../stamps.js'
 
 /** What counters are read from. */
-export interface CountersParts {
+export interface CountersDeps {
   readonly view: GossipView
   readonly clock: Clock
   readonly transport: Transport
@@ -37,13 +37,13 @@ export class Counters {
    */
   readonly delays = new Distribution(delayBounds)
   readonly view: GossipView
-  readonly #parts: CountersParts
+  readonly #deps: CountersDeps
   /** When each peer was discovered, unix ms. Bounded by the peers known. */
   readonly #knownSince = new Map<string, number>()
 
-  constructor(parts: CountersParts) {
-    this.view = parts.view
-    this.#parts = parts
+  constructor(deps: CountersDeps) {
+    this.view = deps.view
+    this.#deps = deps
   }
 
   notices(batch: readonly Notice[]): void {
@@ -63,22 +63,22 @@ export class Counters {
 
   /** Counts peers, keys and events; takes time with the number of peers. */
   census(): GossipCensus {
-    return this.view.census(this.#parts.clock.now())
+    return this.view.census(this.#deps.clock.now())
   }
 
   /** Network traffic of this incarnation. */
   get traffic(): Readonly<Traffic> {
-    return this.#parts.transport.traffic
+    return this.#deps.transport.traffic
   }
 
   /** Open and opening connections; undefined for a transport without any. */
   get connections(): number | undefined {
-    return this.#parts.transport.connections
+    return this.#deps.transport.connections
   }
 
   /** Bytes that wait on the connections to all live peers. */
   get queuedBytes(): number {
-    const { view, transport } = this.#parts
+    const { view, transport } = this.#deps
     return view.peers('live').reduce((sum, peer) => sum + transport.backlog(peer), 0)
   }
 
@@ -89,7 +89,7 @@ export class Counters {
 
   /** Rejected input by kind. */
   get rejections(): Rejections['byKind'] {
-    return this.#parts.rejections.byKind
+    return this.#deps.rejections.byKind
   }
 
   #count(notice: Notice): void {
@@ -107,7 +107,7 @@ export class Counters {
         return
       case 'peer:new':
         this.peers.new++
-        this.#knownSince.set(notice.peer, this.#parts.clock.wall())
+        this.#knownSince.set(notice.peer, this.#deps.clock.wall())
         return
       case 'peer:start':
         this.peers.start++
@@ -133,6 +133,6 @@ export class Counters {
     this.heard.set++
     const at = setAt(value) ?? -Infinity
     if (at < knownSince) return
-    this.delays.add(Math.max(0, this.#parts.clock.wall() - at) / 1_000)
+    this.delays.add(Math.max(0, this.#deps.clock.wall() - at) / 1_000)
   }
 }

@@ -21,7 +21,7 @@ const againMsMax = 2_000
 /** Opens a connection, whose socket the signal destroys. */
 export type Connect = (signal: AbortSignal) => Promise<ChannelModel>
 
-export interface BrokerClientParts {
+export interface BrokerClientDeps {
   readonly connect: Connect
   /** How long operations are repeated, milliseconds. */
   readonly persistMs: number
@@ -35,14 +35,14 @@ export interface BrokerClientParts {
 
 /** Keeps a connection to the broker, and repeats operations that fail while there is none. */
 export class BrokerClient {
-  readonly #parts: BrokerClientParts
+  readonly #deps: BrokerClientDeps
   #connection: BrokerConnection | undefined
   /** Aborts the connection that is being opened. */
   #connecting: AbortController | undefined
   isClosed = false
 
-  constructor(parts: BrokerClientParts) {
-    this.#parts = parts
+  constructor(deps: BrokerClientDeps) {
+    this.#deps = deps
   }
 
   /** Unix time at which the connection was opened, or Infinity. */
@@ -56,7 +56,7 @@ export class BrokerClient {
 
   /** Opens a connection, and replaces it whenever it is lost. */
   async connect(): Promise<void> {
-    const { connect, persistMs } = this.#parts
+    const { connect, persistMs } = this.#deps
     // amqplib has no time limits for a broker that accepts a connection and then stays silent
     const abort = (this.#connecting = new AbortController())
     const abortIn = (ms: number): NodeJS.Timeout =>
@@ -84,7 +84,7 @@ export class BrokerClient {
    * @throws TelepathineError `ERR_QUEUE` by rejection
    */
   persist<T>(operation: (connection: BrokerConnection, tries: number) => Promise<T>, factor = tryFactor): Promise<T> {
-    const { persistMs } = this.#parts
+    const { persistMs } = this.#deps
     const limits: OperationLimits = { blockedMs: persistMs, totalMs: factor * persistMs }
     const until = Date.now() + persistMs
     let tries = 0
@@ -116,7 +116,7 @@ export class BrokerClient {
 
   async #prepare(model: ChannelModel, abort: AbortController): Promise<BrokerConnection> {
     model.on('error', (error: Error) => log('%s', error.message))
-    const connection = await BrokerConnection.over(model, this.#parts.turnQueue, abort)
+    const connection = await BrokerConnection.over(model, this.#deps.turnQueue, abort)
     model.on('close', () => {
       connection.lost()
       if (this.#connection === connection && !this.isClosed) void this.#reconnect()
@@ -128,8 +128,8 @@ export class BrokerClient {
 
   /** Repeats the first declarations, as a broker that has just started may not have all its queues yet. */
   async #declare(connection: BrokerConnection): Promise<void> {
-    const until = Date.now() + this.#parts.persistMs
-    await retry(() => this.#parts.prepare(connection), {
+    const until = Date.now() + this.#deps.persistMs
+    await retry(() => this.#deps.prepare(connection), {
       timers: aliveTimers,
       pauseMs: againMs,
       failed: (error) => {
@@ -146,7 +146,7 @@ export class BrokerClient {
       if (!this.isClosed) await this.connect()
     }
     await retry(connect, { timers: aliveTimers, pauseMs: againMs, failed: (error) => log('%s', messageOf(error)) })
-    this.#parts.reconnected()
+    this.#deps.reconnected()
   }
 }
 

@@ -51,7 +51,7 @@ interface BrokerConsumer {
   isStopped: boolean
 }
 
-interface DeliveriesParts {
+interface DeliveriesDeps {
   readonly broker: BrokerClient
   readonly jobs: JobQueues
   readonly keys: JobKeys
@@ -66,21 +66,21 @@ interface DeliveriesParts {
  * they can no longer be acknowledged.
  */
 export class BrokerDeliveries {
-  readonly #parts: DeliveriesParts
+  readonly #deps: DeliveriesDeps
   readonly #held = new Map<number, BrokerDelivery>()
   readonly #closedChannels = new WeakSet<Channel>()
   #renewal: NodeJS.Timeout | undefined
   #ids = 0
 
-  constructor(parts: DeliveriesParts) {
-    this.#parts = parts
+  constructor(deps: DeliveriesDeps) {
+    this.#deps = deps
     this.#renewKeysLater()
   }
 
   async consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
     const consumer: BrokerConsumer = { service, concurrency, deliver, channel: undefined, tag: '', isStopped: false }
     try {
-      await this.#parts.broker.persist((connection) => this.#start(connection, consumer))
+      await this.#deps.broker.persist((connection) => this.#start(connection, consumer))
     } catch (error) {
       // the broker may still start the consumer
       consumer.isStopped = true
@@ -104,13 +104,13 @@ export class BrokerDeliveries {
     // after a lost connection, two workers may run the job: the first outcome stays
     const isShared =
       (delivery.isDoubtful && delivery.attempt > firstAttempt) || this.#closedChannels.has(delivery.channel)
-    if (!isShared || (await this.#parts.outcomes.outcome(delivery.token)) === undefined) await store(delivery)
+    if (!isShared || (await this.#deps.outcomes.outcome(delivery.token)) === undefined) await store(delivery)
     await this.#acknowledge(delivery)
   }
 
   /** Publishes a job again, and then acknowledges the old message. */
   async requeue({ id }: Delivery, delayMs: number, counting: Counting): Promise<void> {
-    const { jobs, outcomes } = this.#parts
+    const { jobs, outcomes } = this.#deps
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
     const { header, isDoubtful } = delivery
@@ -144,7 +144,7 @@ export class BrokerDeliveries {
 
   async #start(connection: BrokerConnection, consumer: BrokerConsumer): Promise<void> {
     const { channel: before } = consumer
-    const queue = await this.#parts.jobs.ensure(connection, consumer.service)
+    const queue = await this.#deps.jobs.ensure(connection, consumer.service)
     let isStarted = false
     let tag = ''
     const channel = await connection.openChannel(async (opened) => {
@@ -183,7 +183,7 @@ export class BrokerDeliveries {
 
   /** Starts a consumer again whose channel the broker has closed, for example because a job was held for too long. */
   #channelClosed(consumer: BrokerConsumer, channel: Channel): void {
-    const { broker } = this.#parts
+    const { broker } = this.#deps
     if (broker.isClosed || consumer.isStopped || consumer.channel !== channel) return
     broker
       .persist((connection) => this.#start(connection, consumer))
@@ -201,7 +201,7 @@ export class BrokerDeliveries {
     const header = decodeHeader(headers)
     const isReturned = returnsOf(message) > 0
     // after a crash, the broker does not mark messages as redelivered that it had delivered before
-    const isOlder = Number(headers['sent'] ?? 0) < this.#parts.broker.connectedSince + skewMs
+    const isOlder = Number(headers['sent'] ?? 0) < this.#deps.broker.connectedSince + skewMs
     // a job that was delivered before it was due has not been tried
     const counting = isReturned && header.dueAt - Date.now() < stepMsMin ? 'counted' : 'uncounted'
     const delivery: BrokerDelivery = {
@@ -245,13 +245,13 @@ export class BrokerDeliveries {
 
   /** Whether a job is still held. If its channel is closed, the broker delivers it again. */
   #isHeld(delivery: BrokerDelivery): boolean {
-    if (this.#parts.broker.isClosed || this.#closedChannels.has(delivery.channel)) this.#held.delete(delivery.id)
+    if (this.#deps.broker.isClosed || this.#closedChannels.has(delivery.channel)) this.#held.delete(delivery.id)
     return this.#held.has(delivery.id)
   }
 
   /** Whether a doubtful delivery is the valid message of the job's latest revision. Others are removed. */
   async #isLatest(delivery: BrokerDelivery): Promise<boolean> {
-    const isLatest = await this.#parts.outcomes.claim(revisionOf(delivery.token, delivery.header), delivery.mark)
+    const isLatest = await this.#deps.outcomes.claim(revisionOf(delivery.token, delivery.header), delivery.mark)
     if (!this.#isHeld(delivery)) return false
     delivery.isLatest = isLatest
     if (!isLatest) await this.#acknowledge(delivery)
@@ -270,7 +270,7 @@ export class BrokerDeliveries {
       header: { isKeyed, jobId },
     } = delivery
     if (!isKeyed || delivery.hasKey) return true
-    const isValid = await this.#parts.keys.isValid(token, jobId)
+    const isValid = await this.#deps.keys.isValid(token, jobId)
     delivery.hasKey = isValid === true
     if (isValid === false) await this.#acknowledge(delivery)
     if (isValid !== undefined) return isValid
@@ -282,7 +282,7 @@ export class BrokerDeliveries {
 
   /** Renews the time after which the key of a job is forgotten. */
   async #renewKey({ token, header: { isKeyed, jobId } }: BrokerDelivery): Promise<void> {
-    const isValid = !isKeyed || (await this.#parts.keys.isValid(token, jobId))
+    const isValid = !isKeyed || (await this.#deps.keys.isValid(token, jobId))
     if (isValid === false) log('%s: its key has expired, and belongs to another job now', token)
   }
 
@@ -293,11 +293,11 @@ export class BrokerDeliveries {
         await this.#renewKey(delivery).catch((error: unknown) => log('%s: %O', delivery.token, error))
       }
     }
-    if (!this.#parts.broker.isClosed) this.#renewKeysLater()
+    if (!this.#deps.broker.isClosed) this.#renewKeysLater()
   }
 
   #renewKeysLater(): void {
-    this.#renewal = setTimeout(() => void this.#renewKeys(), this.#parts.keepMs / 3)
+    this.#renewal = setTimeout(() => void this.#renewKeys(), this.#deps.keepMs / 3)
   }
 
   // ---- acknowledgements

@@ -43,7 +43,7 @@ interface LocalDelivery extends Delivery {
 /** A step of a transaction about a job that this process holds. */
 export type HeldStep<T> = (held: HeldJob, ...args: Parameters<Step<void>>) => T
 
-export interface LocalConsumersParts {
+export interface LocalConsumersDeps {
   readonly jobStore: EmbeddedJobStore
   readonly records: RecordTable
   readonly writer: Writer
@@ -59,7 +59,7 @@ export interface LocalConsumersParts {
  */
 export class LocalConsumers {
   readonly cancelListeners = new Set<CancelListener>()
-  readonly #parts: LocalConsumersParts
+  readonly #deps: LocalConsumersDeps
   readonly #consumers = new Set<LocalConsumer>()
   /** The consumers, by the {@link noticedName} of their service. */
   readonly #byName = new Map<string, Set<LocalConsumer>>()
@@ -79,9 +79,9 @@ export class LocalConsumers {
   #lookAt = Infinity
   #cancelTimer: (() => void) | undefined
 
-  constructor(parts: LocalConsumersParts) {
-    this.#parts = parts
-    this.#turn = new QuarantineTurn(parts.clock, () => this.#look(this.#withQuarantined))
+  constructor(deps: LocalConsumersDeps) {
+    this.#deps = deps
+    this.#turn = new QuarantineTurn(deps.clock, () => this.#look(this.#withQuarantined))
   }
 
   add(service: string, concurrency: number, deliver: (delivery: Delivery) => void): EngineConsumer {
@@ -129,12 +129,12 @@ export class LocalConsumers {
 
   /** Returns the parked jobs to the queue, as a part of the transaction in which this process leaves. */
   returnParked(now: number): void {
-    for (const { held } of this.#parked) this.#parts.jobStore.requeue(held, held.attempt, 0, now)
+    for (const { held } of this.#parked) this.#deps.jobStore.requeue(held, held.attempt, 0, now)
   }
 
   /** The pauses and limits, as a part of a read or a transaction. */
   rules(): Rules {
-    const { records } = this.#parts
+    const { records } = this.#deps
     return this.#rules.read(records.get(pausesName), records.get(limitsName))
   }
 
@@ -153,7 +153,7 @@ export class LocalConsumers {
     const any = takers[0] ?? this.#anyTaker()
     if (any === undefined) return
     try {
-      this.#parts.read(() => this.#lookNow(takers, any))
+      this.#deps.read(() => this.#lookNow(takers, any))
     } catch (error) {
       log('%O', error)
       for (const consumer of takers) this.#postponed.add(consumer)
@@ -167,7 +167,7 @@ export class LocalConsumers {
   }
 
   #lookNow(takers: readonly LocalConsumer[], any: LocalConsumer): void {
-    const { jobStore, clock } = this.#parts
+    const { jobStore, clock } = this.#deps
     const now = Math.floor(clock.wall())
     const due = jobStore.nextDue()
     // each take makes due jobs ready, and their notices reach the other consumers
@@ -194,7 +194,7 @@ export class LocalConsumers {
     let next: { consumer: LocalConsumer; rank: number; seq: number } | undefined
     for (const consumer of this.#withQuarantined) {
       if (consumer.free <= 0) continue
-      const first = this.#parts.jobStore.first(consumer.service, quarantineRank)
+      const first = this.#deps.jobStore.first(consumer.service, quarantineRank)
       if (first === undefined) this.#withQuarantined.delete(consumer)
       else if (next !== undefined && (first.rank - next.rank || first.seq - next.seq) >= 0) continue
       else if (this.#allowedAt(consumer, now) <= now) next = { consumer, ...first }
@@ -209,7 +209,7 @@ export class LocalConsumers {
 
   /** Looks after this time at the latest. */
   #lookIn(ms: number): void {
-    const { clock } = this.#parts
+    const { clock } = this.#deps
     if (clock.now() + ms >= this.#lookAt) return
     this.#lookAt = clock.now() + ms
     this.#cancelTimer?.()
@@ -230,7 +230,7 @@ export class LocalConsumers {
     if (perSecond === undefined) return now
     // A rate-limited consumer with a parked job takes no more, or all would begin at once when slots free up.
     for (const parked of this.#parked) if (parked.consumer === consumer) return Infinity
-    return pace.dueAt(lastStartOf(this.#parts.records.get(rateName(service))), perSecond, now)
+    return pace.dueAt(lastStartOf(this.#deps.records.get(rateName(service))), perSecond, now)
   }
 
   async #take(consumer: LocalConsumer): Promise<void> {
@@ -238,7 +238,7 @@ export class LocalConsumers {
     consumer.isTakeDue = consumer.isTakeStale = false
     let isPaced = false
     // The take runs last in its transaction, so that jobs settled in that transaction make room for new jobs.
-    const taken = await this.#parts.writer
+    const taken = await this.#deps.writer
       .writeLast((jobStore, now) => {
         jobStore.promoteDue(now)
         if (consumer.isStopped || consumer.free <= 0) return []
@@ -267,7 +267,7 @@ export class LocalConsumers {
   }
 
   #takeSome(consumer: LocalConsumer, limit: number, now: number): HeldJob[] {
-    const { jobStore, process } = this.#parts
+    const { jobStore, process } = this.#deps
     if (this.#nextInTurn(now) !== consumer) return jobStore.take(consumer.service, process, limit)
     this.#turnTaker = consumer
     const taken = jobStore.takeQuarantined(consumer.service, process)
@@ -278,7 +278,7 @@ export class LocalConsumers {
 
   /** A job that was cancelled before its delivery is never settled, so its successor has to be freed here. */
   #dropCancelled(held: HeldJob): void {
-    const { writer, clock } = this.#parts
+    const { writer, clock } = this.#deps
     writer
       .write((jobStore) => jobStore.endLingering(held.token))
       .catch((error: unknown) => {
@@ -288,7 +288,7 @@ export class LocalConsumers {
   }
 
   #takePaced(consumer: LocalConsumer, perSecond: number, now: number): HeldJob[] {
-    const { records } = this.#parts
+    const { records } = this.#deps
     const { service, pace, free } = consumer
     if (this.#allowedAt(consumer, now) > now) return []
     const rate = records.get(rateName(service))
@@ -338,7 +338,7 @@ export class LocalConsumers {
   /** True if the queue cannot be read: the outcome of a cancelled job stays all the same. */
   #isHeld(held: HeldJob): boolean {
     try {
-      return this.#parts.read(() => this.#parts.jobStore.isHeld(held))
+      return this.#deps.read(() => this.#deps.jobStore.isHeld(held))
     } catch (error) {
       log('%O', error)
       return true
@@ -360,14 +360,14 @@ export class LocalConsumers {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
     this.#parked.add(delivery)
-    await this.#parts.writer.write((jobStore) => jobStore.park(delivery.held))
+    await this.#deps.writer.write((jobStore) => jobStore.park(delivery.held))
   }
 
   async begin(given: Delivery): Promise<boolean> {
     const delivery = this.#held.get(given.id)
     if (delivery === undefined) return false
     const { service, held, isPaced } = delivery
-    const mayBegin = await this.#parts.writer.write((jobStore) => {
+    const mayBegin = await this.#deps.writer.write((jobStore) => {
       const { paused, limits } = this.rules()
       return !paused.has(service) && (isPaced || !limits.has(service)) && jobStore.unpark(held)
     })
@@ -379,7 +379,7 @@ export class LocalConsumers {
   }
 
   async refund({ id }: Delivery): Promise<void> {
-    const { writer, records } = this.#parts
+    const { writer, records } = this.#deps
     const delivery = this.#held.get(id)
     if (delivery?.isPaced !== true) return
     const { service, consumer } = delivery
@@ -396,7 +396,7 @@ export class LocalConsumers {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return Promise.resolve()
     const { consumer, held } = delivery
-    const settled = this.#parts.writer.write((jobStore, now, notices) => {
+    const settled = this.#deps.writer.write((jobStore, now, notices) => {
       settle(held, jobStore, now, notices)
       if (!delivery.isFree) delivery.consumer.free++
       delivery.isFree = true

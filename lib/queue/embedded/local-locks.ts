@@ -7,7 +7,7 @@ import type { Step } from './writer.js'
 /** Pause before a lock that could not be given up is given up again. */
 const againMs = 1_000
 
-export interface LocalLocksParts {
+export interface LocalLocksDeps {
   readonly table: LockTable
   readonly clock: Clock
   /** The id of this process. */
@@ -24,17 +24,17 @@ export interface LocalLocksParts {
  * Notices to other processes: `lock <process> <id>` when a request has its lock.
  */
 export class LocalLocks {
-  readonly #parts: LocalLocksParts
+  readonly #deps: LocalLocksDeps
   /** Functions that have a request look at its lock. */
   readonly #waiting = new Map<number, () => void>()
   #ids = 0
 
-  constructor(parts: LocalLocksParts) {
-    this.#parts = parts
+  constructor(deps: LocalLocksDeps) {
+    this.#deps = deps
   }
 
   async lock({ name, signal }: LockRequest): Promise<EngineLock | undefined> {
-    const { table, process, read, write } = this.#parts
+    const { table, process, read, write } = this.#deps
     const user = { process, id: ++this.#ids }
     const turn = await write((_, now, notices) => {
       const given = table.request(name, user)
@@ -65,7 +65,7 @@ export class LocalLocks {
 
   /** The words of a notice after `lock`. */
   notified(process: string, id: string): void {
-    if (process === this.#parts.process) this.#waiting.get(Number(id))?.()
+    if (process === this.#deps.process) this.#waiting.get(Number(id))?.()
   }
 
   /** Notices may have been missed: all requests look at their locks. */
@@ -75,19 +75,19 @@ export class LocalLocks {
 
   /** Passes on the locks of processes that are gone, as a part of a transaction. */
   passOrphans(now: number, notices: Set<string>): void {
-    const { table } = this.#parts
+    const { table } = this.#deps
     for (const name of table.orphans()) addNotice(notices, table.pass(name, now))
   }
 
   /** The same in a transaction of its own, if there are any: a release without locks may have removed the process. */
   async checkOrphans(): Promise<void> {
-    const { table, read, write } = this.#parts
+    const { table, read, write } = this.#deps
     if (read(() => table.orphans()).length > 0) await write((_, now, notices) => this.passOrphans(now, notices))
   }
 
   /** Resolves when the request is removed, or the queue is closed, which removes it as well. */
   #leave(name: string, user: LockUser, turn: number): Promise<void> {
-    const { table, clock, write, isClosed } = this.#parts
+    const { table, clock, write, isClosed } = this.#deps
     const leave = async (): Promise<void> => {
       if (!isClosed()) await write((_, now, notices) => addNotice(notices, table.leave(name, user, turn, now)))
     }

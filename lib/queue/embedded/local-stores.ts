@@ -8,7 +8,7 @@ const log = createDebug('telepathine:queue')
 /** A sweep comes this long after an expiry, so that many items share its commit. */
 const lingerMs = 1_000
 
-export interface LocalStoresParts {
+export interface LocalStoresDeps {
   readonly table: ItemTable
   readonly clock: Clock
   readonly read: <T>(read: () => T) => T
@@ -20,7 +20,7 @@ export interface LocalStoresParts {
  * expiry when it opens the queue and when another process leaves, so each item has a process that will remove it.
  */
 export class LocalStores implements Required<EngineStores> {
-  readonly #parts: LocalStoresParts
+  readonly #deps: LocalStoresDeps
   /** The expiry for which a sweep is planned. */
   #plannedFor = Infinity
   #cancel: (() => void) | undefined
@@ -32,36 +32,36 @@ export class LocalStores implements Required<EngineStores> {
   #isSweeping = false
   #isClosed = false
 
-  constructor(parts: LocalStoresParts) {
-    this.#parts = parts
+  constructor(deps: LocalStoresDeps) {
+    this.#deps = deps
   }
 
   readonly get: EngineStores['get'] = async (store, key) => {
-    const { read, table, clock } = this.#parts
+    const { read, table, clock } = this.#deps
     return read(() => table.get(store, key, clock.wall()))
   }
 
   readonly change: EngineStores['change'] = (store, key, change) =>
-    this.#parts.write((now) => this.#change(store, key, change, now))
+    this.#deps.write((now) => this.#change(store, key, change, now))
 
   readonly changeInPlace: Required<EngineStores>['changeInPlace'] = (store, key, decide) =>
-    this.#parts.write((now) => {
-      const change = decide(this.#parts.table.get(store, key, now))
+    this.#deps.write((now) => {
+      const change = decide(this.#deps.table.get(store, key, now))
       if (change !== undefined) this.#change(store, key, change, now)
     })
 
   readonly keys: EngineStores['keys'] = async (range) => {
-    const { read, table, clock } = this.#parts
+    const { read, table, clock } = this.#deps
     // Yields before each page, so that a long listing does not block the event loop.
     if (clock.simulated === undefined) await new Promise((resolve) => setImmediate(resolve))
     return read(() => table.keys(range, clock.wall()))
   }
 
-  readonly clear: EngineStores['clear'] = (range) => this.#parts.write(() => this.#parts.table.clear(range))
+  readonly clear: EngineStores['clear'] = (range) => this.#deps.write(() => this.#deps.table.clear(range))
 
   /** Plans a sweep for the first expiry of any process. */
   look(): void {
-    const { read, table, clock } = this.#parts
+    const { read, table, clock } = this.#deps
     try {
       this.#plan(read(() => table.firstExpiry()))
     } catch (error) {
@@ -79,19 +79,19 @@ export class LocalStores implements Required<EngineStores> {
     const expiresAt = change.value?.expiresAt ?? Infinity
     if (expiresAt !== Infinity) this.#written++
     this.#plan(expiresAt)
-    return this.#parts.table.change(store, key, change, now)
+    return this.#deps.table.change(store, key, change, now)
   }
 
   #plan(expiresAt: number): void {
     if (expiresAt >= this.#plannedFor || this.#isClosed) return
-    const { clock } = this.#parts
+    const { clock } = this.#deps
     this.#plannedFor = expiresAt
     this.#cancel?.()
     this.#cancel = afterLong(clock, Math.max(0, expiresAt - clock.wall()) + lingerMs, () => void this.#sweep())
   }
 
   async #sweep(): Promise<void> {
-    const { write, table, clock } = this.#parts
+    const { write, table, clock } = this.#deps
     const beganAt = Math.floor(clock.wall())
     this.#plannedFor = Infinity
     if (this.#isSweeping) return this.#plan(beganAt)

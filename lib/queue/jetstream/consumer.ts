@@ -4,7 +4,7 @@ import { createDebug } from '../../common/debug.js'
 import type { EngineRecords, Rules } from '../engine.js'
 import { aheadMs, Pace, slackMs } from '../pace.js'
 import { lastStartOf, rateName, rateRecord } from '../rules.js'
-import { Puller, type PullerParts } from './puller.js'
+import { Puller, type PullerDeps } from './puller.js'
 import { Rechecks } from './rechecks.js'
 import type { StreamRules } from './rules.js'
 
@@ -16,9 +16,9 @@ const againMs = 100
 /** `free`: the job may begin. `paced`: it has a start of the rate limit for that. `back`: it has to be returned. */
 export type Passage = 'free' | 'paced' | 'back'
 
-export interface StreamConsumerParts {
+export interface StreamConsumerDeps {
   readonly service: string
-  readonly pull: Omit<PullerParts, 'room'>
+  readonly pull: Omit<PullerDeps, 'room'>
   readonly rules: StreamRules
   readonly records: EngineRecords
   /** Has the server drop requests that have ended. */
@@ -38,7 +38,7 @@ interface Turn {
  */
 export class StreamConsumer {
   readonly rechecks = new Rechecks()
-  readonly #parts: StreamConsumerParts
+  readonly #deps: StreamConsumerDeps
   readonly #puller: Puller
   readonly #pace = new Pace()
   /** By the id of the delivery. */
@@ -58,16 +58,16 @@ export class StreamConsumer {
   #isServing = false
   #isStopped = false
 
-  constructor(parts: StreamConsumerParts, rules: Rules, slots: number) {
-    this.#parts = parts
+  constructor(deps: StreamConsumerDeps, rules: Rules, slots: number) {
+    this.#deps = deps
     this.#perSecond = this.#rateOf(rules)
-    this.#puller = new Puller({ ...parts.pull, room: () => this.#room() }, slots)
-    this.#unwatch = parts.rules.watch((latest) => this.#follow(latest))
+    this.#puller = new Puller({ ...deps.pull, room: () => this.#room() }, slots)
+    this.#unwatch = deps.rules.watch((latest) => this.#follow(latest))
   }
 
   /** Whether jobs may begin without {@link StreamConsumer.pass}. */
   get isFree(): boolean {
-    return this.#perSecond === Infinity && this.#parts.rules.known !== undefined
+    return this.#perSecond === Infinity && this.#deps.rules.known !== undefined
   }
 
   get isStopped(): boolean {
@@ -80,7 +80,7 @@ export class StreamConsumer {
 
   /** Resolves when a job may begin, or has to be returned. `park` is called if it has to wait. */
   async pass(id: number, park: () => void): Promise<Passage> {
-    await this.#parts.rules.current()
+    await this.#deps.rules.current()
     this.#skipped = 0
     if (this.#perSecond === Infinity) return 'free'
     if (this.#isStopped || this.#line.size >= this.#window()) return this.#recalled.then(() => 'back')
@@ -108,7 +108,7 @@ export class StreamConsumer {
 
   /** Whether the rules still allow a parked job to begin. */
   async allows(isPaced: boolean): Promise<boolean> {
-    const perSecond = this.#rateOf(await this.#parts.rules.current())
+    const perSecond = this.#rateOf(await this.#deps.rules.current())
     await this.#recalled
     return perSecond === Infinity || (perSecond > 0 && isPaced)
   }
@@ -124,7 +124,7 @@ export class StreamConsumer {
 
   /** See {@link EngineControl.refund}. */
   async refund(): Promise<void> {
-    const { records, service } = this.#parts
+    const { records, service } = this.#deps
     const rate = await records.get(rateName(service))
     const lastStart = this.#pace.refund(lastStartOf(rate))
     if (lastStart !== undefined) await records.replace(rateRecord(service, rate, lastStart), [])
@@ -138,20 +138,20 @@ export class StreamConsumer {
   async stop(): Promise<void> {
     this.#isStopped = true
     this.#unwatch()
-    this.#recalled = this.#puller.stop().then(() => this.#parts.flush())
+    this.#recalled = this.#puller.stop().then(() => this.#deps.flush())
     this.#wake?.()
     await this.#recalled
   }
 
   #rateOf({ paused, limits }: Rules): number {
-    return paused.has(this.#parts.service) ? 0 : (limits.get(this.#parts.service) ?? Infinity)
+    return paused.has(this.#deps.service) ? 0 : (limits.get(this.#deps.service) ?? Infinity)
   }
 
   #follow(rules: Rules): void {
     const before = this.#perSecond
     this.#perSecond = this.#rateOf(rules)
     if (this.#perSecond >= before) this.#puller.look()
-    else this.#recalled = this.#puller.recall(() => this.#parts.flush())
+    else this.#recalled = this.#puller.recall(() => this.#deps.flush())
     if (this.#perSecond !== before) this.#wake?.()
   }
 
@@ -162,7 +162,7 @@ export class StreamConsumer {
 
   #room(): number {
     // a job that had to be returned would count as running
-    if (this.#parts.rules.known === undefined) return 0
+    if (this.#deps.rules.known === undefined) return 0
     if (this.#perSecond === Infinity) return Infinity
     if (this.#perSecond === 0 || this.#parked.size > 0) return 0
     return this.#window() + (this.#line.size > 0 ? 0 : this.#skipped) - this.#pending.size
@@ -177,7 +177,7 @@ export class StreamConsumer {
       try {
         await this.#serveNext()
       } catch (error) {
-        log('%s: %O', this.#parts.service, error)
+        log('%s: %O', this.#deps.service, error)
         if (this.#isStopped) this.#passOn(Infinity, 'back')
         else await this.#sleep(againMs)
       }
@@ -186,7 +186,7 @@ export class StreamConsumer {
   }
 
   async #serveNext(): Promise<void> {
-    const { rules, records, service } = this.#parts
+    const { rules, records, service } = this.#deps
     const perSecond = this.#isStopped ? 0 : this.#rateOf(await rules.current())
     if (perSecond === 0) return this.#recalled.then(() => this.#passOn(Infinity, 'back'))
     if (perSecond === Infinity) return this.#passOn(Infinity, 'free')

@@ -69,7 +69,7 @@ interface StreamDelivery extends Delivery {
 
 type JobHeaders = Partial<Record<'Due' | 'Keyed' | 'Revived' | 'Waits', string>>
 
-export interface StreamDeliveriesParts {
+export interface StreamDeliveriesDeps {
   readonly nc: NatsConnection
   readonly messages: Messages
   readonly streams: Streams
@@ -85,7 +85,7 @@ export interface StreamDeliveriesParts {
 export class StreamDeliveries {
   readonly doubtfulJobs = new DoubtfulJobs()
   readonly cancelListeners = new Set<CancelListener>()
-  readonly #parts: StreamDeliveriesParts
+  readonly #deps: StreamDeliveriesDeps
   readonly #messages: Messages
   readonly #consumers = new Set<StreamConsumer>()
   /** The latest cancelled jobs, each as its token and sequence number. */
@@ -94,17 +94,17 @@ export class StreamDeliveries {
   readonly #stopExtending = every(aliveTimers, ackWaitMs / extensions, () => this.#extend())
   #ids = 0
 
-  constructor(parts: StreamDeliveriesParts) {
-    const { nc, messages } = parts
-    this.#parts = parts
+  constructor(deps: StreamDeliveriesDeps) {
+    const { nc, messages } = deps
+    this.#deps = deps
     this.#messages = messages
     nc.subscribe(messages.subject('cancelled'), { callback: (_, notice) => this.#wasCancelled(notice.string()) })
   }
 
   async consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
-    const name = await this.#parts.streams.consumer(service)
+    const name = await this.#deps.streams.consumer(service)
     const where = `${this.#messages.stream('jobs')}.${name}`
-    const rules = await this.#parts.rules.current()
+    const rules = await this.#deps.rules.current()
     // what a stopped consumer still holds leaves less room for this one
     const running = [...this.#held.values()].filter(
       (held) => held.service === service && held.stage === 'delivered' && held.consumer.isStopped,
@@ -112,22 +112,22 @@ export class StreamDeliveries {
     const consumer: StreamConsumer = new StreamConsumer(
       {
         service,
-        rules: this.#parts.rules,
-        records: this.#parts.records,
+        rules: this.#deps.rules,
+        records: this.#deps.records,
         pull: {
-          nc: this.#parts.nc,
+          nc: this.#deps.nc,
           subject: `$JS.API.CONSUMER.MSG.NEXT.${where}`,
           receive: (message) => void this.#received(message, service, consumer, deliver),
           restore: () => {
-            this.#parts.streams.forgetConsumers()
-            return this.#parts.streams.consumer(service)
+            this.#deps.streams.forgetConsumers()
+            return this.#deps.streams.consumer(service)
           },
         },
         // An old server miscounts the deliveries of a returned job if it finds only ended requests. A request for the
         // consumer's state makes it drop them.
         flush: async () => {
           if (!this.#messages.isClosed)
-            await settledWithin(aliveTimers, tryMs, [this.#parts.nc.request(`$JS.API.CONSUMER.INFO.${where}`)])
+            await settledWithin(aliveTimers, tryMs, [this.#deps.nc.request(`$JS.API.CONSUMER.INFO.${where}`)])
         },
       },
       rules,
@@ -156,7 +156,7 @@ export class StreamDeliveries {
     if (delivery === undefined) return
     const { token } = delivery
     if (!(await this.#isSettled(delivery))) await this.#messages.publish(['outcome', token], outcome, {}, noneBefore)
-    if (!isSuccess(outcome)) await this.#parts.waits.passFailure(delivery)
+    if (!isSuccess(outcome)) await this.#deps.waits.passFailure(delivery)
     this.#settle(delivery)
   }
 
@@ -170,7 +170,7 @@ export class StreamDeliveries {
     await this.#storeHops(delivery, { isParked: counting === 'uncounted' })
     this.#acknowledge(delivery, `-NAK {"delay":${nanos(delayMs)}}`)
     // if the message is lost, the server delivers the job again after `ackWaitMs`
-    await settledWithin(aliveTimers, tryMs, [this.#parts.nc.flush()])
+    await settledWithin(aliveTimers, tryMs, [this.#deps.nc.flush()])
   }
 
   async bury({ id }: Delivery, outcome: Uint8Array): Promise<void> {
@@ -208,7 +208,7 @@ export class StreamDeliveries {
     await Promise.all([...this.#consumers].map((consumer) => consumer.stop()))
     for (const { id, reply } of this.#held.values()) {
       this.#messages.send(reply, '-NAK')
-      this.#parts.leases.delete(id)
+      this.#deps.leases.delete(id)
     }
   }
 
@@ -251,7 +251,7 @@ export class StreamDeliveries {
     }
     this.#held.set(id, delivery)
     consumer.received(id)
-    this.#parts.leases.add(id, reply, this.#held.size)
+    this.#deps.leases.add(id, reply, this.#held.size)
     const examine = (): Promise<void> =>
       this.#held.has(id) && !this.#messages.isClosed ? this.#examine(delivery, headers, deliver) : Promise.resolve()
     await retry(examine, {
@@ -272,8 +272,8 @@ export class StreamDeliveries {
     if (headers.Revived !== undefined) await this.#completeRevival(token, Number(headers.Revived))
     // `add` may have looked for an outcome just before the first job with this key was done
     const mayBeDone = headers.Keyed === '1' || headers.Revived !== undefined
-    if (mayBeDone && (await this.#parts.outcome(token)) !== undefined) {
-      await this.#parts.waits.passFailure(delivery)
+    if (mayBeDone && (await this.#deps.outcome(token)) !== undefined) {
+      await this.#deps.waits.passFailure(delivery)
       return this.#settle(delivery)
     }
     if (headers.Waits !== undefined && (await this.#isWaiting(delivery, Number(headers.Waits)))) return
@@ -288,7 +288,7 @@ export class StreamDeliveries {
 
   /** Returns a job that has to wait for its predecessors. Resolves to whether it has. */
   async #isWaiting(delivery: StreamDelivery, expiresAt: number): Promise<boolean> {
-    const { readiness, wasWaiting } = await this.#parts.waits.check(delivery)
+    const { readiness, wasWaiting } = await this.#deps.waits.check(delivery)
     const hops = delivery.hops
     // no earlier delivery was an attempt, even if its process was lost while it looked at the predecessors
     if (wasWaiting) delivery.hops = delivery.deliveries - 1
@@ -346,8 +346,8 @@ export class StreamDeliveries {
     if (delivery === undefined) return 'waits'
     const since = performance.now()
     // an earlier release has stored it, or it was revived
-    if (delivery.readiness === undefined) await this.#parts.waits.link(delivery, tokens)
-    const readiness = delivery.readiness ?? (await this.#parts.waits.check(delivery)).readiness
+    if (delivery.readiness === undefined) await this.#deps.waits.link(delivery, tokens)
+    const readiness = delivery.readiness ?? (await this.#deps.waits.check(delivery)).readiness
     if (readiness !== 'waits' && !delivery.isCancelled) return readiness
     await this.refund(delivery)
     await this.requeue(delivery, nextLookMs(delivery, since), 'uncounted')
@@ -385,7 +385,7 @@ export class StreamDeliveries {
    */
   async #isSettled(delivery: StreamDelivery): Promise<boolean> {
     if (delivery.isCancelled || !delivery.isDoubtful) return delivery.isCancelled
-    return !(await this.#isInStream(delivery)) || (await this.#parts.outcome(delivery.token)) !== undefined
+    return !(await this.#isInStream(delivery)) || (await this.#deps.outcome(delivery.token)) !== undefined
   }
 
   /** Removes a job from the stream. */
@@ -397,7 +397,7 @@ export class StreamDeliveries {
   #acknowledge({ id, reply, consumer, stage }: StreamDelivery, how: string | Uint8Array): void {
     this.#messages.send(reply, how)
     if (!this.#held.delete(id)) return
-    this.#parts.leases.delete(id)
+    this.#deps.leases.delete(id)
     consumer.released(id, stage !== 'examined')
   }
 

@@ -175,7 +175,7 @@ function freeIn({ record }: SeenRecord, holder: string, since: number): number {
   return since + record.leaseMs - performance.now()
 }
 
-interface LockParts extends Pick<LockRequest, 'lost'> {
+interface LockDeps extends Pick<LockRequest, 'lost'> {
   readonly nc: NatsConnection
   readonly subject: string
   readonly holder: string
@@ -185,7 +185,7 @@ interface LockParts extends Pick<LockRequest, 'lost'> {
 class HeldLock implements EngineLock {
   readonly token: number
   readonly #messages: Messages
-  readonly #parts: LockParts
+  readonly #deps: LockDeps
   readonly #questions: { unsubscribe(): void }
   #seq: number
   /** Reports the lock as lost. */
@@ -196,32 +196,32 @@ class HeldLock implements EngineLock {
   #isEnded = false
 
   /** Resolves to undefined if another process was faster, or if the server did not answer in time. */
-  static async take(messages: Messages, parts: LockParts, seen: SeenRecord): Promise<HeldLock | undefined> {
+  static async take(messages: Messages, deps: LockDeps, seen: SeenRecord): Promise<HeldLock | undefined> {
     const token = Math.max(Date.now(), (seen.record?.token ?? 0) + 1)
     const sentAt = performance.now()
     let seq: number | undefined
     try {
-      seq = await messages.storeAfter('locks', parts.subject, encodeRecord(token, parts.holder), seen.last)
+      seq = await messages.storeAfter('locks', deps.subject, encodeRecord(token, deps.holder), seen.last)
     } catch (error) {
-      log('%s: %O', parts.subject, error)
+      log('%s: %O', deps.subject, error)
       // the answer may be lost although the message is stored
-      const { data, last } = await messages.current('locks', parts.subject)
-      if (data !== undefined && decodeRecord(data).holder === parts.holder) seq = last
+      const { data, last } = await messages.current('locks', deps.subject)
+      if (data !== undefined && decodeRecord(data).holder === deps.holder) seq = last
       else await sleep(aliveTimers, againMs)
     }
     if (seq === undefined) return undefined
-    const lock = new HeldLock(messages, parts, token, seq, sentAt)
+    const lock = new HeldLock(messages, deps, token, seq, sentAt)
     if (!lock.#isLate(sentAt)) return lock
     await lock.release()
     return undefined
   }
 
-  private constructor(messages: Messages, parts: LockParts, token: number, seq: number, sentAt: number) {
+  private constructor(messages: Messages, deps: LockDeps, token: number, seq: number, sentAt: number) {
     this.token = token
     this.#messages = messages
-    this.#parts = parts
+    this.#deps = deps
     this.#seq = seq
-    this.#questions = parts.nc.subscribe(messages.subject('holder', parts.holder), {
+    this.#questions = deps.nc.subscribe(messages.subject('holder', deps.holder), {
       callback: (error, question) => {
         if (error === null && question.reply) messages.send(question.reply, '')
       },
@@ -237,7 +237,7 @@ class HeldLock implements EngineLock {
       do {
         const seq = await this.#messages.storeAfter(
           'locks',
-          this.#parts.subject,
+          this.#deps.subject,
           encodeRecord(this.token, ''),
           this.#seq,
         )
@@ -245,7 +245,7 @@ class HeldLock implements EngineLock {
       } while (await this.#isMine())
     } catch (error) {
       // it passes on after its lease
-      log('%s: %O', this.#parts.subject, error)
+      log('%s: %O', this.#deps.subject, error)
     }
   }
 
@@ -263,7 +263,7 @@ class HeldLock implements EngineLock {
   }
 
   async #renew(): Promise<void> {
-    const { subject, holder } = this.#parts
+    const { subject, holder } = this.#deps
     const sentAt = performance.now()
     let nextMs = renewMs
     try {
@@ -286,8 +286,8 @@ class HeldLock implements EngineLock {
 
   /** Whether this request still holds the lock, although its last message did not count or the answer was lost. */
   async #isMine(): Promise<boolean> {
-    const { data, last } = await this.#messages.current('locks', this.#parts.subject)
-    if (data === undefined || decodeRecord(data).holder !== this.#parts.holder) return false
+    const { data, last } = await this.#messages.current('locks', this.#deps.subject)
+    if (data === undefined || decodeRecord(data).holder !== this.#deps.holder) return false
     this.#seq = last
     return true
   }
@@ -295,7 +295,7 @@ class HeldLock implements EngineLock {
   #lose(why: string): void {
     if (this.#isEnded) return
     this.#stop()
-    this.#parts.lost(why)
+    this.#deps.lost(why)
   }
 
   #stop(): void {

@@ -30,7 +30,7 @@ interface PullInbox {
   readonly end: NodeJS.Timeout
 }
 
-export interface PullerParts {
+export interface PullerDeps {
   readonly nc: NatsConnection
   /** Where the consumer accepts requests. */
   readonly subject: string
@@ -58,7 +58,7 @@ export interface PullerParts {
  * while a request is open, and the request is repeated when they are missing.
  */
 export class Puller {
-  readonly #parts: PullerParts
+  readonly #deps: PullerDeps
   readonly #pullMs: number
   /** New requests use the last one. */
   #inboxes: readonly PullInbox[] = []
@@ -71,8 +71,8 @@ export class Puller {
   #isStopped = false
 
   /** @param pullMs how long the server keeps a request open, milliseconds */
-  constructor(parts: PullerParts, slots: number, pullMs = 20_000) {
-    this.#parts = parts
+  constructor(deps: PullerDeps, slots: number, pullMs = 20_000) {
+    this.#deps = deps
     this.#free = slots
     this.#pullMs = pullMs
     this.#silence = setTimeout(() => this.#heartbeatsMissing(), (pullMs / heartbeats) * missedMax)
@@ -128,16 +128,16 @@ export class Puller {
   }
 
   #request(): void {
-    const room = Math.min(this.#free, this.#parts.room?.() ?? Infinity)
+    const room = Math.min(this.#free, this.#deps.room?.() ?? Infinity)
     const batch = this.#inboxes.reduce((free, { left }) => free - left, room)
-    if (batch <= 0 || this.#isRenewing || this.#recalls > 0 || this.#isStopped || this.#parts.nc.isClosed()) return
+    if (batch <= 0 || this.#isRenewing || this.#recalls > 0 || this.#isStopped || this.#deps.nc.isClosed()) return
     const inbox = this.#inbox()
     inbox.left += batch
     inbox.end.refresh()
     this.#silence.refresh()
     const [expires, heartbeat] = [nanos(this.#pullMs), nanos(this.#pullMs / heartbeats)]
     const request = JSON.stringify({ batch, expires, idle_heartbeat: heartbeat })
-    this.#parts.nc.publish(this.#parts.subject, request, { reply: inbox.subject })
+    this.#deps.nc.publish(this.#deps.subject, request, { reply: inbox.subject })
   }
 
   /** The inbox for a new request. */
@@ -148,7 +148,7 @@ export class Puller {
     const subject = `_INBOX.${randomBytes(12).toString('hex')}`
     const inbox: PullInbox = {
       subject,
-      subscription: this.#parts.nc.subscribe(subject, { callback: (_, message) => this.#receive(inbox, message) }),
+      subscription: this.#deps.nc.subscribe(subject, { callback: (_, message) => this.#receive(inbox, message) }),
       createdAt: now,
       left: 0,
       end: setTimeout(() => void this.#end(inbox), this.#pullMs * (1 + slack)),
@@ -164,7 +164,7 @@ export class Puller {
     if (code === 0 || data.length > 0) {
       if (inbox.left > 0) inbox.left--
       this.#free--
-      this.#parts.receive(message)
+      this.#deps.receive(message)
       return
     }
     const left = headers?.get(leftHeader)
@@ -187,10 +187,10 @@ export class Puller {
   }
 
   async #restoreConsumer(): Promise<void> {
-    await retry(async () => this.#isStopped || this.#parts.restore(), {
+    await retry(async () => this.#isStopped || this.#deps.restore(), {
       timers: aliveTimers,
       pauseMs: againMs,
-      failed: (error) => log('%s: %O', this.#parts.subject, error),
+      failed: (error) => log('%s: %O', this.#deps.subject, error),
     })
   }
 
@@ -199,7 +199,7 @@ export class Puller {
     await Promise.all(
       inboxes.map(async ({ subscription, end }) => {
         clearTimeout(end)
-        if (this.#parts.nc.isClosed()) return
+        if (this.#deps.nc.isClosed()) return
         await settledWithin(aliveTimers, closeMs, [subscription.drain()])
         subscription.unsubscribe()
       }),

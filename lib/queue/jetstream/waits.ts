@@ -11,7 +11,7 @@ export interface Waiter {
   readonly bytes: Uint8Array
 }
 
-export interface StreamWaitsParts {
+export interface StreamWaitsDeps {
   readonly messages: Messages
   readonly streams: Streams
   /** Whether the job waits or runs. */
@@ -30,10 +30,10 @@ export interface StreamWaitsParts {
  * one of the two sees the other. A success is not passed on, as that would cost a request for every job.
  */
 export class StreamWaits {
-  readonly #parts: StreamWaitsParts
+  readonly #deps: StreamWaitsDeps
 
-  constructor(parts: StreamWaitsParts) {
-    this.#parts = parts
+  constructor(deps: StreamWaitsDeps) {
+    this.#deps = deps
   }
 
   /**
@@ -72,7 +72,7 @@ export class StreamWaits {
    * If a job has failed for good, records the failure for the jobs that wait for it, and removes the job's own links.
    */
   async passFailure(job: Waiter): Promise<void> {
-    const { messages } = this.#parts
+    const { messages } = this.#deps
     const id = idOf(job)
     const [links, own] = await Promise.all([
       messages.subjects('after', messages.subject('after', job.token, '*')),
@@ -84,7 +84,7 @@ export class StreamWaits {
   }
 
   async #check(id: string, links: readonly string[]): Promise<Readiness> {
-    const { messages } = this.#parts
+    const { messages } = this.#deps
     const failure = links.includes('failed') && (await messages.last('after', 'after', 'failed', id))
     if (failure) return { failed: new TextDecoder().decode(failure.data) }
     const tokens = links.filter((link) => link !== 'failed')
@@ -99,7 +99,7 @@ export class StreamWaits {
 
   /** Looks at one predecessor, and stores its final outcome with the waiter. */
   async #look(token: string, id: string): Promise<Readiness> {
-    const { messages } = this.#parts
+    const { messages } = this.#deps
     const fate = await this.#fateOf(token)
     if (fate === 'open') return 'waits'
     if (fate === 'failed') await this.#store('failed', id, Buffer.from(token))
@@ -113,7 +113,7 @@ export class StreamWaits {
    * so the open jobs are read again at the end.
    */
   async #fateOf(token: string): Promise<Fate> {
-    const { messages, isOpen } = this.#parts
+    const { messages, isOpen } = this.#deps
     if (await isOpen(token)) return 'open'
     const letter = await messages.last('dead', 'dead', '*', token)
     return (
@@ -122,20 +122,20 @@ export class StreamWaits {
   }
 
   async #finalFateOf(token: string): Promise<Fate | undefined> {
-    const { messages } = this.#parts
+    const { messages } = this.#deps
     const outcome = await messages.last('outcomes', 'outcome', token)
     return outcome && (isSuccess(outcome.data) ? 'done' : 'failed')
   }
 
   /** The last but one words of a waiter's subjects. */
   async #links(id: string): Promise<string[]> {
-    const { messages } = this.#parts
+    const { messages } = this.#deps
     const subjects = await messages.subjects('after', messages.subject('after', '*', id))
     return subjects.map((subject) => subject.split('.').at(-2) as string)
   }
 
   async #store(what: string, id: string, bytes: Uint8Array): Promise<void> {
-    const { messages, streams } = this.#parts
+    const { messages, streams } = this.#deps
     await streams.use('after')
     await messages.publish(['after', what, id], bytes)
   }

@@ -28,7 +28,7 @@ export class MemoryStore {
   }
 }
 
-export interface ConnectionParts {
+export interface ConnectionDeps {
   readonly store: MemoryStore
   readonly clock: Clock
   readonly random: Random
@@ -44,16 +44,16 @@ export class MemoryConnection implements EmbeddedHost {
   readonly process: string
   readonly clock: Clock
   readonly engine: Engine
-  readonly #parts: ConnectionParts
+  readonly #deps: ConnectionDeps
   readonly #embedded: EmbeddedEngine
   /** Functions that end a delay early. */
   readonly #delays = new Set<() => void>()
   #isClosing = false
   #isCrashed = false
 
-  constructor(parts: ConnectionParts) {
-    const { store, clock } = parts
-    this.#parts = parts
+  constructor(deps: ConnectionDeps) {
+    const { store, clock } = deps
+    this.#deps = deps
     this.table = store.table
     this.process = store.enter()
     this.clock = clock
@@ -82,7 +82,7 @@ export class MemoryConnection implements EmbeddedHost {
   }
 
   refresh(): void {
-    if (this.#parts.faults().isAway) throw new TelepathineError('ERR_QUEUE', 'the queue is out of reach (isAway)')
+    if (this.#deps.faults().isAway) throw new TelepathineError('ERR_QUEUE', 'the queue is out of reach (isAway)')
   }
 
   notify(lines: readonly string[]): void {
@@ -92,18 +92,18 @@ export class MemoryConnection implements EmbeddedHost {
   }
 
   async close(): Promise<void> {
-    if (this.#parts.store.connections.delete(this)) this.#toOthers((other) => other.died(this.process))
+    if (this.#deps.store.connections.delete(this)) this.#toOthers((other) => other.died(this.process))
   }
 
   #toOthers(report: (other: EmbeddedEngine) => void): void {
-    for (const other of this.#parts.store.connections) {
+    for (const other of this.#deps.store.connections) {
       if (other !== this) other.clock.soon(() => other.#isCrashed || report(other.#embedded))
     }
   }
 
   /** Takes the time of one way. */
   async #travel(): Promise<void> {
-    const { faults, random } = this.#parts
+    const { faults, random } = this.#deps
     const [shortest, longest] = faults().latencyMs
     if (longest > 0 && !this.#isClosing) {
       const { promise: cutShort, resolve: end } = deferred()
@@ -115,12 +115,12 @@ export class MemoryConnection implements EmbeddedHost {
   }
 
   #failWith(chance: number): void {
-    if (!happens(this.#parts.random, chance)) return
+    if (!happens(this.#deps.random, chance)) return
     throw new TelepathineError('ERR_QUEUE', 'simulated random queue failure (failures)')
   }
 
   #withFaults(engine: EmbeddedEngine): Engine {
-    const { clock, random, faults } = this.#parts
+    const { clock, random, faults } = this.#deps
     type Call<A extends unknown[], R> = (...args: A) => Promise<R>
     /** Wraps a call that begins something which only its result can end. It fails only before its effect. */
     const begins =

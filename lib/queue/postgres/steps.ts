@@ -23,7 +23,7 @@ export interface StepPart {
   readonly isDue: boolean
 }
 
-export interface StepsParts {
+export interface StepsDeps {
   readonly database: Database
   readonly lease: Lease
   readonly keepMs: number
@@ -45,7 +45,7 @@ export interface StepsParts {
  */
 export class Steps {
   readonly parts: StepPart[] = []
-  readonly #given: StepsParts
+  readonly #given: StepsDeps
   #number = 0
   #running: Promise<void> | undefined
   #isDue = false
@@ -57,7 +57,7 @@ export class Steps {
   #cancelTick: (() => void) | undefined
   #cancelLook: (() => void) | undefined
 
-  constructor(given: StepsParts) {
+  constructor(given: StepsDeps) {
     this.#given = given
   }
 

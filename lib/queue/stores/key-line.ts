@@ -30,7 +30,7 @@ export type Operation =
     }
 
 /** What the lines of one store share. */
-export interface StoreParts {
+export interface StoreDeps {
   readonly engine: EngineStores
   readonly store: string
   readonly clock: Clock
@@ -61,7 +61,7 @@ interface Draft {
 export class KeyLine {
   /** The promise of the latest operation. */
   last: Promise<unknown> = Promise.resolve()
-  readonly #parts: StoreParts
+  readonly #deps: StoreDeps
   readonly #key: string
   #waiting: Waiting[] = []
   /** How many of the waiting operations are in the present round. */
@@ -70,8 +70,8 @@ export class KeyLine {
   #drafted: number | undefined
 
   /** @param ended called when no operation is left. The line accepts no operation afterwards. */
-  constructor(parts: StoreParts, key: string, ended: () => void) {
-    this.#parts = parts
+  constructor(deps: StoreDeps, key: string, ended: () => void) {
+    this.#deps = deps
     this.#key = key
     void this.last.then(() => this.#run(ended))
   }
@@ -81,7 +81,7 @@ export class KeyLine {
   }
 
   async #run(ended: () => void): Promise<void> {
-    const { limit } = this.#parts
+    const { limit } = this.#deps
     while (this.#waiting.length > 0) {
       const { operation } = this.#waiting[0] as Waiting
       const bytes = operation.kind === 'set' ? (operation.value?.bytes.length ?? 0) : 0
@@ -125,7 +125,7 @@ export class KeyLine {
     } else if (kind === 'delete' && this.#count === 1) {
       this.#settle([{ result: (await this.#change({ value: undefined })).isDone }])
     } else {
-      const found = await this.#parts.engine.get(this.#parts.store, this.#key)
+      const found = await this.#deps.engine.get(this.#deps.store, this.#key)
       // the first reads need not wait for the writes behind them
       let reads = 0
       while (reads < this.#count && this.#waiting[reads]?.operation.kind === 'get') reads++
@@ -136,7 +136,7 @@ export class KeyLine {
   }
 
   async #compareAndSet(first: Item | undefined): Promise<void> {
-    const { clock } = this.#parts
+    const { clock } = this.#deps
     const beganAt = Math.floor(clock.wall())
     let hasClaimed = false
     for (let found = first, conflicts = 0; conflicts < conflictsMax; conflicts++) {
@@ -156,7 +156,7 @@ export class KeyLine {
         return this.#settle(outcomes)
       }
       hasClaimed ||= claim !== undefined
-      if (this.#parts.engine.changeInPlace !== undefined) return this.#changeInPlace()
+      if (this.#deps.engine.changeInPlace !== undefined) return this.#changeInPlace()
       found = result.found
     }
     const message = `other processes changed the key ${describe(this.#key)} first, ${conflictsMax} times in a row`
@@ -169,7 +169,7 @@ export class KeyLine {
    */
   async #release(claim: number, known?: Item): Promise<void> {
     try {
-      let found = known ?? (await this.#parts.engine.get(this.#parts.store, this.#key))
+      let found = known ?? (await this.#deps.engine.get(this.#deps.store, this.#key))
       for (let tries = 0; found !== undefined && tries < releasesMax; tries++) {
         const result = await this.#change({ value: found, revision: found.revision, claim })
         // A refusal at the same revision shows that the claim belongs to another process.
@@ -189,7 +189,7 @@ export class KeyLine {
   async #changeInPlace(): Promise<void> {
     let outcomes: readonly Outcome[] = []
     this.#count = this.#waiting.length
-    await this.#parts.engine.changeInPlace?.(this.#parts.store, this.#key, (found) => {
+    await this.#deps.engine.changeInPlace?.(this.#deps.store, this.#key, (found) => {
       const draft = this.#draft(found)
       outcomes = draft.outcomes
       return isSame(draft.value, found) ? undefined : { value: draft.value }
@@ -198,7 +198,7 @@ export class KeyLine {
   }
 
   #change(change: ItemChange): ReturnType<EngineStores['change']> {
-    return this.#parts.engine.change(this.#parts.store, this.#key, change)
+    return this.#deps.engine.change(this.#deps.store, this.#key, change)
   }
 
   /** Only the writes of the draft were sent. After a transient failure, the other operations get another round. */

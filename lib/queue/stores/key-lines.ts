@@ -3,7 +3,7 @@ import { settledWithin } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import { need } from '../capabilities.js'
 import type { Capabilities } from '../engine.js'
-import { KeyLine, type Operation, type StoreParts } from './key-line.js'
+import { KeyLine, type Operation, type StoreDeps } from './key-line.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 
 /**
@@ -15,7 +15,7 @@ const roundLimits = { holdersMax: 1_000, weightMax: 4 << 20 }
 /** How long operations have to end when the queue is closed. */
 const endMs = 5_000
 
-interface BusyStore extends StoreParts {
+interface BusyStore extends StoreDeps {
   readonly lines: Map<string, KeyLine>
 }
 

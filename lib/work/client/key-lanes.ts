@@ -11,7 +11,7 @@ import type { PeerSessions } from '../wire/session.js'
 const pauseMsMax = 1_000
 
 /** What the lanes need of the client. */
-export interface LaneParts {
+export interface LaneDeps {
   readonly clock: Clock
   readonly random: Random
   readonly chooser: EndpointChooser
@@ -23,11 +23,11 @@ export interface LaneParts {
 
 /** The lanes of the keys that have unsettled calls. Bounded by those calls. */
 export class KeyLanes {
-  readonly #parts: LaneParts
+  readonly #deps: LaneDeps
   readonly #lanes = new Map<string, KeyLane>()
 
-  constructor(parts: LaneParts) {
-    this.#parts = parts
+  constructor(deps: LaneDeps) {
+    this.#deps = deps
   }
 
   /** Sends a call after the earlier ones of its key. */
@@ -39,7 +39,7 @@ export class KeyLanes {
     const id = `${service}\0${target}\0${key}`
     let lane = this.#lanes.get(id)
     if (lane === undefined) {
-      lane = new KeyLane(this.#parts, () => this.#lanes.delete(id))
+      lane = new KeyLane(this.#deps, () => this.#lanes.delete(id))
       this.#lanes.set(id, lane)
     }
     lane.add(call)
@@ -61,7 +61,7 @@ export class KeyLanes {
  * The order does not depend on the probe: a refused call is never sent again if a later one may have been admitted.
  */
 export class KeyLane implements Lane {
-  readonly #parts: LaneParts
+  readonly #deps: LaneDeps
   readonly #onEmpty: () => void
   /** Unsettled calls, in the order of their places. */
   readonly #calls = new Set<OutgoingCall>()
@@ -82,20 +82,20 @@ export class KeyLane implements Lane {
   #failedRounds = 0
   #pauseMs = 0
 
-  constructor(parts: LaneParts, onEmpty: () => void) {
-    this.#parts = parts
+  constructor(deps: LaneDeps, onEmpty: () => void) {
+    this.#deps = deps
     this.#onEmpty = onEmpty
   }
 
   add(call: OutgoingCall): void {
-    const { chooser } = this.#parts
+    const { chooser } = this.#deps
     call.lane = this
     call.place = ++this.#lastPlace
     call.isHeld = true
     this.#calls.add(call)
     if (this.#isHolding) return
     const endpoint = chooser.choose(call)
-    if (endpoint === undefined) return this.#parts.giveUp(call)
+    if (endpoint === undefined) return this.#deps.giveUp(call)
     const mayOvertake = this.#lastSent?.session !== undefined && endpoint.pressure >= 1 && chooser.hasChoice(call)
     if (mayOvertake) this.#awaitRefusals()
     else this.#send(call, endpoint)
@@ -137,11 +137,11 @@ export class KeyLane implements Lane {
     this.#sent++
     this.#lastSent = call
     if (call.input !== undefined) this.#uploading = call
-    this.#parts.send(call, endpoint)
+    this.#deps.send(call, endpoint)
   }
 
   #pauseAfter(call: OutgoingCall, failure: AttemptFailure): number {
-    const { random } = this.#parts
+    const { random } = this.#deps
     if (failure.kind === 'lost') return backoffMs(call.losses, random)
     if (!isUnavailable(failure)) return 0
     const ms = Math.max(failure.kind === 'refused' ? failure.retryAfterMs : 0, 2 ** this.#failedRounds)
@@ -150,7 +150,7 @@ export class KeyLane implements Lane {
 
   /** Waits for the end of the turn, as further refusals of the same frame may make a probe needless. */
   #continueSoon(): void {
-    if (!this.#isHolding) this.#cancelWait = this.#parts.clock.soon(() => this.#awaitRefusals())
+    if (!this.#isHolding) this.#cancelWait = this.#deps.clock.soon(() => this.#awaitRefusals())
   }
 
   #awaitRefusals(): void {
@@ -166,14 +166,14 @@ export class KeyLane implements Lane {
       cancel()
       this.#pause()
     }
-    const cancelTimer = this.#parts.clock.after(pauseMsMax, end)
+    const cancelTimer = this.#deps.clock.after(pauseMsMax, end)
     this.#cancelWait = cancel
     session.probe(end)
   }
 
   #pause(): void {
     if (this.#pauseMs === 0) this.#round()
-    else this.#cancelWait = this.#parts.clock.after(this.#pauseMs, () => this.#round())
+    else this.#cancelWait = this.#deps.clock.after(this.#pauseMs, () => this.#round())
   }
 
   #round(): void {
@@ -185,14 +185,14 @@ export class KeyLane implements Lane {
     for (const call of this.#calls) {
       if (!call.isHeld) continue
       if (this.#sent >= this.#window || this.#uploading !== undefined) break
-      const endpoint = this.#parts.chooser.choose(call)
+      const endpoint = this.#deps.chooser.choose(call)
       // the caller of an idempotent call has allowed its repetition after a loss
       const isOvertaken = call.place < admittedPlace && call.losses === 0 && endpoint?.peer === call.endpoint?.peer
       if (endpoint === undefined || isOvertaken) {
-        this.#parts.giveUp(call)
+        this.#deps.giveUp(call)
         continue
       }
-      if (this.#sent === 0 && this.#calls.size > 1) this.#parts.sessions.find(endpoint.peer)?.flush()
+      if (this.#sent === 0 && this.#calls.size > 1) this.#deps.sessions.find(endpoint.peer)?.flush()
       frameBytes += call.message.length
       if (frameBytes > frameBytesMax && endpoint.pressure >= 1) break
       this.#send(call, endpoint)

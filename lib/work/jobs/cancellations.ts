@@ -13,7 +13,7 @@ const askAgainMs = 10
 const askAgainMsMax = 1_000
 const discardedMessage = 'the job was discarded'
 
-export interface CancellationsParts {
+export interface CancellationsDeps {
   readonly port: PeerPort
   readonly store: JobStore
   readonly consumers: Consumers
@@ -25,16 +25,16 @@ export interface CancellationsParts {
 export class Cancellations {
   /** Ends the engine's reports of cancelled jobs. */
   readonly end: () => void
-  readonly #parts: CancellationsParts
+  readonly #deps: CancellationsDeps
 
-  constructor(parts: CancellationsParts) {
-    this.#parts = parts
-    this.end = parts.store.engine.control?.onCancel((delivery) => parts.consumers.cancel(delivery)) ?? (() => undefined)
+  constructor(deps: CancellationsDeps) {
+    this.#deps = deps
+    this.end = deps.store.engine.control?.onCancel((delivery) => deps.consumers.cancel(delivery)) ?? (() => undefined)
   }
 
   /** Cancels a job that waits, runs, or is a dead letter. Resolves to false if it is finished or unknown. */
   async cancel(token: string, holders: Holders): Promise<boolean> {
-    const { store } = this.#parts
+    const { store } = this.#deps
     const { control } = store.engine
     // only its worker can find the job
     if (control === undefined) {
@@ -54,7 +54,7 @@ export class Cancellations {
       consumers,
       settlement,
       store: { engine },
-    } = this.#parts
+    } = this.#deps
     const delivery = consumers.held(token)
     if (delivery === undefined) return false
     if (engine.control === undefined) {
@@ -78,7 +78,7 @@ export class Cancellations {
   }
 
   async discard(token: string): Promise<boolean> {
-    const discarded = await this.#parts.store.engine.discard(token, this.#aborted(discardedMessage))
+    const discarded = await this.#deps.store.engine.discard(token, this.#aborted(discardedMessage))
     if (discarded.kind === 'missing') return false
     if (discarded.bytes !== undefined) this.#dropInput(discarded.bytes)
     return true
@@ -86,25 +86,25 @@ export class Cancellations {
 
   /** Resolves to the number of tokens that were those of dead letters. */
   async discardMany(tokens: readonly string[]): Promise<number> {
-    const { engine } = this.#parts.store
+    const { engine } = this.#deps.store
     if (tokens.length > 0 && engine.discardMany) return engine.discardMany(tokens, this.#aborted(discardedMessage))
     return (await Promise.all(tokens.map((token) => this.discard(token)))).filter(Boolean).length
   }
 
   async #untilFree(token: string, isOver: () => boolean): Promise<void> {
-    const { claims, store } = this.#parts
+    const { claims, store } = this.#deps
     for (let ms = askAgainMs; !isOver() && (await claims.isHeldAnywhere(token)); ms = Math.min(2 * ms, askAgainMsMax)) {
       await store.pause(ms)
     }
   }
 
   #aborted(message: string): Uint8Array {
-    const peer = this.#parts.port.name
+    const peer = this.#deps.port.name
     return encodeOutcome({ isDone: false, peer, attempt: 0, code: 'ERR_ABORTED', message, record: undefined })
   }
 
   #dropInput(bytes: Uint8Array): void {
     const job = decodeJob(bytes)
-    if (job !== undefined) this.#parts.store.dropBlob(job.input)
+    if (job !== undefined) this.#deps.store.dropBlob(job.input)
   }
 }

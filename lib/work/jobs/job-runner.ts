@@ -19,7 +19,7 @@ import { QuarantineLine } from './quarantine-line.js'
 import { need } from '../../queue/capabilities.js'
 import type { Delivery } from '../../queue/engine.js'
 
-export interface JobRunnerParts {
+export interface JobRunnerDeps {
   readonly port: PeerPort
   readonly runner: HandlerRunner
   readonly store: JobStore
@@ -28,10 +28,10 @@ export interface JobRunnerParts {
 
 /** Runs one attempt of a job that has a slot. `lib/queue/attempts.ts` has the rule by which attempts are counted. */
 export class JobRunner {
-  readonly #parts: JobRunnerParts
+  readonly #deps: JobRunnerDeps
 
-  constructor(parts: JobRunnerParts) {
-    this.#parts = parts
+  constructor(deps: JobRunnerDeps) {
+    this.#deps = deps
   }
 
   /**
@@ -40,12 +40,12 @@ export class JobRunner {
    * @param parking for a parked job: resolves when the engine has stored that
    */
   async run(service: LocalService, call: JobCall, parking: Promise<void> | undefined): Promise<() => Promise<void>> {
-    const { store, settlement } = this.#parts
+    const { store, settlement } = this.#deps
     const { delivery, job } = call
     const isQuarantined = delivery.isQuarantined === true
     if ((isQuarantined || parking !== undefined) && !(await this.#unpark(call, parking))) return async () => undefined
     // The job may have expired while it waited for a slot.
-    if (isExpired(job, this.#parts.port.clock)) return () => settlement.expired(delivery, job)
+    if (isExpired(job, this.#deps.port.clock)) return () => settlement.expired(delivery, job)
     if (isQuarantined) this.#beginTurn(delivery)
     let value: unknown
     try {
@@ -70,7 +70,7 @@ export class JobRunner {
 
   #beginTurn(delivery: Delivery): void {
     const example = `${delivery.token} of ${JSON.stringify(delivery.service)}`
-    const { clock, reporter } = this.#parts.port
+    const { clock, reporter } = this.#deps.port
     QuarantineLine.of(clock).begun(delivery)
     reporter.report({
       code: 'ERR_PEER_LOST',
@@ -86,7 +86,7 @@ export class JobRunner {
 
   /** Runs the handler, and ends the attempt if it takes too long. */
   #handleWithin(timeoutMs: number, service: LocalService, input: unknown, call: JobCall): Promise<unknown> {
-    const { clock } = this.#parts.port
+    const { clock } = this.#deps.port
     call.dueAt = clock.now() + timeoutMs
     call.deadline = clock.wall() + timeoutMs
     return new Promise((resolve, reject) => {
@@ -101,7 +101,7 @@ export class JobRunner {
 
   /** Runs the handler with its trace and metrics. */
   async #handle({ name, handler, stats }: LocalService, input: unknown, call: JobCall): Promise<unknown> {
-    const { port, runner } = this.#parts
+    const { port, runner } = this.#deps
     const trace = ServeTrace.of(port.name, name, call.from, 'enqueue', call.attempt, call.job.trace)
     trace?.identified(call.delivery.token)
     const handle = (): unknown => runHandler(call, () => handler(input as never, call))
@@ -135,7 +135,7 @@ export class JobRunner {
    * Reads a source until the source or the attempt ends. Without pauses, an endless source would block its own timeout.
    */
   #emitAll(call: JobCall, source: Source): Promise<unknown> {
-    const { port, runner } = this.#parts
+    const { port, runner } = this.#deps
     let values = 0
     const emit = async (value: unknown): Promise<void> => {
       await call.emit(value)
@@ -146,7 +146,7 @@ export class JobRunner {
 
   /** Resolves to whether a parked job may begin. Otherwise the engine has taken it back. */
   async #unpark(call: JobCall, parked: Promise<void> | undefined): Promise<boolean> {
-    const { store } = this.#parts
+    const { store } = this.#deps
     call.phase = 'unparking'
     await parked
     const mayBegin = await store.persist(() => need(store.engine, 'control', 'parking').begin(call.delivery))

@@ -12,7 +12,7 @@ export function openMemory({ keepMs }: EngineSettings): MemoryQueue {
 }
 
 /** What a queue in memory is made of. */
-interface MemoryParts {
+interface MemoryDeps {
   readonly store: MemoryStore
   readonly clock: FollowingClock
   /** The queue that this one was made from. */
@@ -28,7 +28,7 @@ interface MemoryParts {
  * a simulation, that means virtual time, and crashing a peer releases its jobs and locks.
  */
 export class MemoryQueue extends Queue {
-  readonly #parts: MemoryParts
+  readonly #deps: MemoryDeps
   readonly #children = new Map<QueuePeer, MemoryQueue>()
   #faults: Faults | undefined
   #isClosed = false
@@ -41,7 +41,7 @@ export class MemoryQueue extends Queue {
     const random = peer?.random.fork('queue') ?? seededRandom(store.connections.size)
     const connection = new MemoryConnection({ store, clock, random, faults: () => this.#currentFaults() })
     super('memory:', connection.engine, clock)
-    this.#parts = { store, clock, parent, peer }
+    this.#deps = { store, clock, parent, peer }
     simulated?.onCrash(() => {
       this.#isCrashed = true
       connection.crash()
@@ -79,7 +79,7 @@ export class MemoryQueue extends Queue {
 
   /** @internal */
   override forPeer(peer: QueuePeer): MemoryQueue {
-    const { store, clock, parent, peer: own } = this.#parts
+    const { store, clock, parent, peer: own } = this.#deps
     if (own === peer || this.#isClosed) return this
     if (parent !== undefined) return parent.forPeer(peer)
     const known = this.#children.get(peer)
@@ -92,7 +92,7 @@ export class MemoryQueue extends Queue {
   }
 
   #currentFaults(): Faults {
-    const { parent } = this.#parts
+    const { parent } = this.#deps
     return this.#faults ?? (parent === undefined ? noFaults : parent.#currentFaults())
   }
 }

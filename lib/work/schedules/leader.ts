@@ -32,7 +32,7 @@ export class Leaders {
    *
    * @throws TelepathineError `ERR_OPTION` if the engine has no locks
    */
-  add(name: string, act: LeaderParts['act'], failed: LeaderParts['failed']): () => Promise<void> {
+  add(name: string, act: LeaderDeps['act'], failed: LeaderDeps['failed']): () => Promise<void> {
     const { engine, locks } = this.#queue
     need(engine, 'locks', 'lead')
     const leader = new Leader({ name, act, locks, clock: this.#port.clock, failed })
@@ -55,7 +55,7 @@ export class Leaders {
   }
 }
 
-interface LeaderParts {
+interface LeaderDeps {
   readonly name: string
   readonly act: (hold: LockHold) => unknown
   readonly locks: Locks
@@ -66,13 +66,13 @@ interface LeaderParts {
 
 /** Runs a function while this peer leads, which one peer of the cluster does at a time. */
 class Leader {
-  readonly #parts: LeaderParts
+  readonly #deps: LeaderDeps
   /** Ends the current campaign; undefined between two. */
   #controller: AbortController | undefined
   #ended: Promise<void> = Promise.resolve()
 
-  constructor(parts: LeaderParts) {
-    this.#parts = parts
+  constructor(deps: LeaderDeps) {
+    this.#deps = deps
   }
 
   /** Waits for its turn, runs the function, and so on until {@link Leader.stop}. */
@@ -91,7 +91,7 @@ class Leader {
   }
 
   async #campaign(signal: AbortSignal): Promise<void> {
-    const { name, locks, clock } = this.#parts
+    const { name, locks, clock } = this.#deps
     while (!signal.aborted) {
       try {
         await locks.hold(`lead ${name}`, (hold) => outsideRequest(() => this.#lead(hold)), { waitMs: Infinity, signal })
@@ -103,7 +103,7 @@ class Leader {
   }
 
   async #lead(hold: LockHold): Promise<void> {
-    const { act, failed } = this.#parts
+    const { act, failed } = this.#deps
     try {
       await act(hold)
     } catch (error) {

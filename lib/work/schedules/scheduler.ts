@@ -28,7 +28,7 @@ const spreadMs = 50
 /** Pause before a schedule is tried again after an error. */
 const againMs = 1_000
 
-export interface SchedulerParts {
+export interface SchedulerDeps {
   readonly port: PeerPort
   readonly engine: Engine
   readonly identity?: QueueIdentity
@@ -47,7 +47,7 @@ interface Change {
 
 /** Changes schedules, and issues their jobs in time. Every peer with the queue does this. */
 export class Scheduler {
-  readonly #parts: SchedulerParts
+  readonly #deps: SchedulerDeps
   readonly #slices: ClockedSlices
   readonly #store: ScheduleStore
   readonly #issuer: Issuer
@@ -64,16 +64,16 @@ export class Scheduler {
   /** The last round; one runs at a time. */
   #round: Promise<void> = Promise.resolve()
 
-  constructor(parts: SchedulerParts) {
-    this.#parts = parts
-    this.#slices = new ClockedSlices(parts.port.clock, schedulesPerTurn)
-    this.#store = new ScheduleStore(parts.engine, this.#slices)
-    this.#issuer = new Issuer(parts.port, parts.engine, this.#store)
-    this.#clock = new ScheduleClock(parts.port.clock)
+  constructor(deps: SchedulerDeps) {
+    this.#deps = deps
+    this.#slices = new ClockedSlices(deps.port.clock, schedulesPerTurn)
+    this.#store = new ScheduleStore(deps.engine, this.#slices)
+    this.#issuer = new Issuer(deps.port, deps.engine, this.#store)
+    this.#clock = new ScheduleClock(deps.port.clock)
   }
 
   start(): void {
-    if (this.#isRunning || this.#parts.engine.records === undefined) return
+    if (this.#isRunning || this.#deps.engine.records === undefined) return
     this.#isRunning = true
     this.#updateAt = -Infinity
     this.#clock.interrupt()
@@ -90,7 +90,7 @@ export class Scheduler {
 
   /** Checks the arguments of `Dispatcher.schedule`, and defines the schedule. */
   add(name: string, times: unknown, value: unknown, options: ScheduleOptions): Promise<void> {
-    const { engine } = this.#parts
+    const { engine } = this.#deps
     nameBytes('name', name, 'ERR_KEY')
     need(engine, 'records', 'a schedule')
     return this.define(name, times, value, scheduleSettings(options, engine.priorityMax))
@@ -101,7 +101,7 @@ export class Scheduler {
     const { id = name, timeZone, ...rules } = settings
     const form = formOf(value)
     const input = new Uint8Array(encodePayload(value, form, scheduledInputBytesMax))
-    const when = await whenOf(times, timeZone, this.#parts.port.clock.wall())
+    const when = await whenOf(times, timeZone, this.#deps.port.clock.wall())
     const timetable = await timetableOf(when)
     const definition = encodeDefinition({ ...rules, when, form, input })
     await this.#change(id, (known, { nowMs }) => {
@@ -138,7 +138,7 @@ export class Scheduler {
   /** Issues a job now, unless it would overlap. Resolves to the token; to undefined if there is no such schedule. */
   async trigger(id: string): Promise<string | undefined> {
     if (!isId(id)) return undefined
-    const own = newToken(this.#parts.port.clock.wall(), this.#parts.engine.random)
+    const own = newToken(this.#deps.port.clock.wall(), this.#deps.engine.random)
     let token: string | undefined
     await this.#change(id, async (known, { nowMs }) => {
       token = known && ((await this.#issuer.overlapping(known)) ?? own)
@@ -157,7 +157,7 @@ export class Scheduler {
     const {
       port: { clock },
       engine,
-    } = this.#parts
+    } = this.#deps
     const {
       id,
       name,
@@ -208,7 +208,7 @@ export class Scheduler {
         if (this.#own.has(id)) this.#own.set(id, stored)
         // a time that has passed is decided at once
         const next = stored.timetable.next(Math.min(stored.lastMs, moment.nowMs)) ?? Infinity
-        this.#wakeIn(next - this.#parts.port.clock.wall())
+        this.#wakeIn(next - this.#deps.port.clock.wall())
       }
       return known !== undefined
     }
@@ -218,7 +218,7 @@ export class Scheduler {
 
   /** Has a round begin after this time at the latest. */
   #wakeIn(ms: number): void {
-    const { clock, random } = this.#parts.port
+    const { clock, random } = this.#deps.port
     const waitMs = Math.max(0, Math.min(ms, lookMs))
     if (!this.#isRunning || clock.now() + waitMs >= this.#wakeAt) return
     this.#wakeAt = clock.now() + waitMs
@@ -233,7 +233,7 @@ export class Scheduler {
 
   /** Never rejects. */
   async #run(): Promise<void> {
-    const { clock } = this.#parts.port
+    const { clock } = this.#deps.port
     if (this.#isRunning && clock.now() >= this.#updateAt) {
       this.#updateAt = clock.now() + lookMs
       await this.#update().catch((error: unknown) => log('schedules: %O', error))
@@ -271,7 +271,7 @@ export class Scheduler {
   }
 
   async #update(): Promise<void> {
-    const { identity } = this.#parts
+    const { identity } = this.#deps
     const { ids, records } = await this.#store.update()
     if (identity === undefined) return
     const found = identityIn(records)
@@ -297,7 +297,7 @@ export class Scheduler {
       `the queue has lost its data. This process defines its ${this.#own.size} schedules again; ` +
       'jobs, pauses, limits and the schedules of processes that have ended are gone'
     const remedy = 'keep the queue on storage that outlasts a restart'
-    this.#parts.port.reporter.report({ code: 'ERR_QUEUE', subject: `lost queue ${this.#ownIdentity}`, cause, remedy })
+    this.#deps.port.reporter.report({ code: 'ERR_QUEUE', subject: `lost queue ${this.#ownIdentity}`, cause, remedy })
     const { nowMs } = this.#clock.read()
     await this.#slices.map([...this.#own.values()], (schedule) => {
       // Past times are skipped, because another peer may have issued them. A schedule's final time is kept: repeating

@@ -33,7 +33,7 @@ export type LocalService = Service<IncomingCall>
 export type CallerSession = PeerSession<Numbered, IncomingCall>
 
 /** What an incoming call needs of the server. */
-export interface IncomingParts {
+export interface IncomingDeps {
   /** Sends a chunk; calls `sent` once it has left, for a large one when all of it has arrived. */
   sendChunk(call: IncomingCall, chunk: Uint8Array, form: Form, sent: () => void): void
   /** Encodes a value into memory of its own. */
@@ -105,7 +105,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   nestedCalls: Set<{ abort(reason: unknown): void }> | undefined
   /** The last emitted value, which is the result for a caller that does not stream. */
   lastChunk: unknown
-  readonly #parts: IncomingParts
+  readonly #deps: IncomingDeps
   #controller: AbortController | undefined
   #abortReason: unknown
   #credit = creditBytes
@@ -122,7 +122,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     serial: number,
     head: CallHead,
     now: number,
-    parts: IncomingParts,
+    deps: IncomingDeps,
   ) {
     this.service = service
     this.session = session
@@ -134,7 +134,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     this.arrivedAt = now
     this.hasDefaultDeadline = head.budgetMs === defaultBudget && this.isPush
     this.dueAt = head.budgetMs === 0 || this.hasDefaultDeadline ? Infinity : now + head.budgetMs
-    this.#parts = parts
+    this.#deps = deps
     if ((head.flags & CallFlag.pieces) !== 0) this.pieces = new PieceReceiver()
   }
 
@@ -156,7 +156,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
 
   /** The deadline as Unix time. */
   get deadlineWall(): number | undefined {
-    return this.dueAt === Infinity ? undefined : Math.round(this.#parts.wall(this.dueAt))
+    return this.dueAt === Infinity ? undefined : Math.round(this.#deps.wall(this.dueAt))
   }
 
   /** Created when the handler asks for it. */
@@ -190,10 +190,10 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   async emit(chunk: unknown): Promise<void> {
     if (this.#abortReason !== undefined) throw this.#abortReason as Error
     if (this.isFinished) throw new TelepathineError('ERR_ABORTED', 'the call is over')
-    if (!this.isAwaited) this.#parts.unread(this)
+    if (!this.isAwaited) this.#deps.unread(this)
     if (!this.isStream) {
       this.lastChunk = chunk
-      return ++this.chunks % unreadMax === 0 ? this.#parts.nextTurn() : this.#parts.pause()
+      return ++this.chunks % unreadMax === 0 ? this.#deps.nextTurn() : this.#deps.pause()
     }
     if (!this.isAwaited) {
       // A handler may finish without its caller, but an endless handler must not keep its slot.
@@ -201,7 +201,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
       throw new TelepathineError('ERR_PEER_LOST', `the caller ${this.session.name} was lost`)
     }
     const form = formOf(chunk)
-    const bytes = this.#parts.encode(chunk, form)
+    const bytes = this.#deps.encode(chunk, form)
     if (this.#queuedBytes + bytes.length > queuedBytesMax) {
       const waiting = `${this.#queuedBytes} bytes wait for a slow caller`
       throw new TelepathineError('ERR_OVERLOAD', `${waiting}; await the promise of emit()`)
@@ -211,7 +211,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
       this.#queuedBytes += bytes.length
       this.#pump()
     })
-    const pause = this.#parts.pause()
+    const pause = this.#deps.pause()
     if (pause !== undefined) await pause
     if (this.#abortReason !== undefined) throw this.#abortReason as Error
   }
@@ -236,7 +236,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
       this.#credit -= chunkCost(next.bytes.length)
       this.#sending = next
       let isSynchronous = true
-      this.#parts.sendChunk(this, next.bytes, next.form, () => {
+      this.#deps.sendChunk(this, next.bytes, next.form, () => {
         this.#sending = undefined
         next.sent()
         // a small chunk leaves at once, and this loop continues by itself

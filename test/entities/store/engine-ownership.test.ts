@@ -1,6 +1,6 @@
 import t from 'tap'
 import { systemClock } from '../../../lib/common/time/clock.js'
-import { EngineOwnership, type EngineParts } from '../../../lib/entities/store/engine-ownership.js'
+import { EngineOwnership, type EngineDeps } from '../../../lib/entities/store/engine-ownership.js'
 import { decodeState, encodeOwner, encodeState, groupsOf } from '../../../lib/entities/store/formats.js'
 import type { Lease } from '../../../lib/entities/store/lease.js'
 import type { StoredState, StoreEvents } from '../../../lib/entities/store/store.js'
@@ -19,11 +19,11 @@ async function shard() {
   const values = queue.engine.values!
   const events = { outdated: () => undefined } as Partial<StoreEvents> as StoreEvents
   const writes = new Semaphore({})
-  const parts: EngineParts = { clock: systemClock, values, writes, groups, events, failed: () => undefined }
+  const deps: EngineDeps = { clock: systemClock, values, writes, groups, events, failed: () => undefined }
   let [token, revision] = [0, 0]
   const take = async (): Promise<EngineOwnership> => {
     revision = (await values.replace(groups.owners, '0', revision, encodeOwner({ token: ++token, lease: 'any' })))!
-    return new EngineOwnership(parts, { isValid: () => true } as Lease, 0, token, revision)
+    return new EngineOwnership(deps, { isValid: () => true } as Lease, 0, token, revision)
   }
   const stored = async (): Promise<unknown> => {
     const found = await values.get(groups.states, 'key')

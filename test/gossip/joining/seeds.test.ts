@@ -17,8 +17,8 @@ function setting() {
     dial: (address: string, now: number) => dialled.push([now, address]),
     call: (address: string) => called.push(address),
   } as unknown as Requests
-  const parts = { config: defaultConfig, memberList, random: seededRandom(1), effects: new EffectQueue(), requests }
-  const seeds = new Seeds({ ...parts, tables: undefined as never, isCopying: () => world.isCopying })
+  const deps = { config: defaultConfig, memberList, random: seededRandom(1), effects: new EffectQueue(), requests }
+  const seeds = new Seeds({ ...deps, tables: undefined as never, isCopying: () => world.isCopying })
   const meet = (i: number, incarnation = 1): Member => {
     const member = memberList.getOrAdd(nameOf(i), incarnation, 0, undefined, 0) as Member
     memberList.introduce(member, bytesOf(''))

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { EntityRow } from '../../../lib/http/live/protocol.js'
-import { LiveTables, type LiveTablesParts } from '../../../lib/http/live/tables.js'
+import { LiveTables, type LiveTablesDeps } from '../../../lib/http/live/tables.js'
 import type { Telepathine } from '../../../lib/index.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
@@ -11,8 +11,8 @@ import { long } from '../../fixtures/long.js'
 
 /** The table `entities`, as the feed of a peer has it. */
 function entitiesAt(peer: Telepathine): readonly EntityRow[] {
-  const parts = { port: portOf(peer), members: { all: () => [] }, queue: { rows: [] }, membershipUpdates: { rows: [] } }
-  const tables = new LiveTables(parts as unknown as LiveTablesParts)
+  const deps = { port: portOf(peer), members: { all: () => [] }, queue: { rows: [] }, membershipUpdates: { rows: [] } }
+  const tables = new LiveTables(deps as unknown as LiveTablesDeps)
   resultOf(tables.update())
   return tables.all.entities ?? []
 }
@@ -70,7 +70,7 @@ t.test('the number of keys of a peer falls when they expire', async (t) => {
     members,
     queue: { rows: [] },
     membershipUpdates: { rows: [] },
-  } as unknown as LiveTablesParts)
+  } as unknown as LiveTablesDeps)
   const count = (): unknown => {
     resultOf(tables.update())
     return tables.all.peers?.[0]?.keys

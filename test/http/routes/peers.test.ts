@@ -10,8 +10,8 @@ function readiness(
   mayRead = true,
 ): { status: number; message?: string } {
   const list = { hasJoined: true, isComplete: true, obstacle: undefined, ...members } as MemberView
-  const parts = { members: list, isDraining: () => isDraining, mayRead: () => mayRead }
-  const route = peerRoutes(parts).find(({ path }) => path === '/readyz')
+  const deps = { members: list, isDraining: () => isDraining, mayRead: () => mayRead }
+  const route = peerRoutes(deps).find(({ path }) => path === '/readyz')
   let status = 0
   try {
     void route?.answer({ json: (given: number) => (status = given) } as unknown as Exchange)

@@ -1,10 +1,10 @@
 import t from 'tap'
-import type { CheckParts } from '../../../lib/peer/diagnosis/parts.js'
+import type { CheckDeps } from '../../../lib/peer/diagnosis/deps.js'
 import { SeedCheck } from '../../../lib/peer/diagnosis/seeds.js'
 
 /** The check of the peer `self:1`. */
 function checkOf(addresses: string[], refusals: { obstacle?: string } = {}): SeedCheck {
-  const seeds: CheckParts['seeds'] = {
+  const seeds: CheckDeps['seeds'] = {
     result: undefined,
     addresses: () => addresses,
     addressesOf: (seed) => [seed],
@@ -16,7 +16,7 @@ function checkOf(addresses: string[], refusals: { obstacle?: string } = {}): See
     problems: { counts: {}, standing: [], inform() {}, report() {} },
     refusals,
     seeds,
-  } as CheckParts)
+  } as CheckDeps)
 }
 
 t.test('the warning is due after ten seconds, with the latest reason', async (t) => {

@@ -85,13 +85,13 @@ function pulling(t: Test, slots: number, pullMs?: number) {
   const consumer = new ServerConsumer()
   const received: string[] = []
   const restored: string[] = []
-  const parts = {
+  const deps = {
     nc: consumer.connection,
     subject: 'next',
     receive: ({ data }: Msg) => void received.push(Buffer.from(data).toString()),
     restore: async () => void restored.push('consumer'),
   }
-  const puller = new Puller(parts, slots, pullMs)
+  const puller = new Puller(deps, slots, pullMs)
   t.teardown(() => puller.stop())
   return { consumer, puller, received, restored }
 }

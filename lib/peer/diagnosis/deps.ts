@@ -7,7 +7,7 @@ import type { Problems } from '../health/problems.js'
 import type { SeedRefusals } from '../health/seed-refusals.js'
 
 /** What the checks use of their peer. */
-export interface CheckParts {
+export interface CheckDeps {
   readonly view: GossipView
   readonly clock: Clock
   readonly transport: Transport

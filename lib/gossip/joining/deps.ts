@@ -6,7 +6,7 @@ import type { Requests } from '../spread/requests.js'
 import type { Replication } from '../tables/replication.js'
 
 /** What joining and leaving use of a running peer. */
-export interface JoinParts {
+export interface JoinDeps {
   readonly config: GossipConfig
   readonly memberList: MemberList
   readonly random: Random

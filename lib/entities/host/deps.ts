@@ -11,7 +11,7 @@ import type { Ownership } from '../store/store.js'
 export const graceMsDefault = 30_000
 
 /** What all entities of one host share. */
-export interface HostParts {
+export interface HostDeps {
   readonly peer: string
   readonly clock: Clock
   readonly definition: Definition
@@ -41,7 +41,7 @@ export interface HostParts {
 
 /** A shard, as its entities see it. */
 export interface Home {
-  readonly host: HostParts
+  readonly host: HostDeps
   readonly ownership: Ownership
   /** Whether the shard is given up, so that each entity closes after its present call. */
   readonly isClosing: boolean
