@@ -24,8 +24,8 @@ export function withPresentNames(Machine: typeof Gossip): typeof Gossip {
       add: (address, kind, now) => flat.join.call(this, address, kind === 'added', now),
     } as SeedList
 
-    override say(...[event, value, lifetimeMs, haste, ...rest]: Parameters<Gossip['say']>): boolean {
-      return flat.say.call(this, event, value, lifetimeMs, haste === 'may wait', ...rest) as boolean
+    override say(...[event, value, lifetimeMs, urgency, ...rest]: Parameters<Gossip['say']>): boolean {
+      return flat.say.call(this, event, value, lifetimeMs, urgency === 'may wait', ...rest) as boolean
     }
   }
   if (flat.takeEffects === undefined)

@@ -1,19 +1,19 @@
 import { crossings, thresholds } from '../common/pure/thresholds.js'
 import { disconnect } from './components.js'
-import type { Life } from './life.js'
+import type { RunState } from './run-state.js'
 
 /** Takes what happens to the connections of a peer. A peer that does not run ignores it. */
 export class Connections {
-  readonly #life: Life
+  readonly #run: RunState
 
-  constructor(life: Life) {
-    this.#life = life
+  constructor(run: RunState) {
+    this.#run = run
   }
 
   /** A connection to a peer is open. */
   linkUp(peer: string, now: number): void {
-    if (this.#life.running === undefined) return
-    const { links, pulls, tables, broadcast, seeds } = this.#life.running
+    if (this.#run.running === undefined) return
+    const { links, pulls, tables, broadcast, seeds } = this.#run.running
     if (links.isConnected(peer)) {
       pulls.interrupted(peer)
       tables.reconnected(peer)
@@ -26,9 +26,9 @@ export class Connections {
 
   /** A connection was closed, or could not be opened. */
   linkDown(peer: string, how: 'closed' | 'refused' | 'unreachable', now: number): void {
-    const { running, leaving } = this.#life
+    const { running, leaving } = this.#run
     if (running === undefined) return
-    this.#life.now = now
+    this.#run.now = now
     const { memberList, liveness, seeds, joining } = running
     leaving?.changed(now)
     if (how === 'closed') leaving?.closed(peer, now)
@@ -44,15 +44,15 @@ export class Connections {
 
   /** Bytes sent over a connection have been unanswered for `ms`. */
   unanswered(peer: string, ms: number, now: number): void {
-    this.#life.now = now
-    this.#life.running?.links.unanswered(peer, ms, now)
+    this.#run.now = now
+    this.#run.running?.links.unanswered(peer, ms, now)
   }
 
   /** Reports the bytes queued for a peer: after each send over its connection, and when it has drained. */
   backlog(peer: string, bytes: number, now: number): void {
-    if (this.#life.running === undefined) return
-    this.#life.now = now
-    const { memberList, transfers, tables, broadcast } = this.#life.running
+    if (this.#run.running === undefined) return
+    this.#run.now = now
+    const { memberList, transfers, tables, broadcast } = this.#run.running
     const member = memberList.named(peer)
     if (member !== undefined) {
       const contact = member.editContact()

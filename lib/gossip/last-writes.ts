@@ -1,5 +1,5 @@
 import type { Member } from './membership/member.js'
-import { isLibrarys, isPresence, Kind } from './state/entry.js'
+import { isInternalKey, isPresence, Kind } from './state/entry.js'
 import { isMapOrCounter } from './tables/store.js'
 
 /** The program's last writes in the own log. A stop and an exit ask whether another peer holds them. */
@@ -47,7 +47,7 @@ export class LastWrites {
 
   /** Call it for each new entry of the own log. */
   wrote(kind: Kind, key: string, version: number, now: number): void {
-    if (kind > Kind.event || (kind < Kind.event && isLibrarys(key))) return
+    if (kind > Kind.event || (kind < Kind.event && isInternalKey(key))) return
     this.#anyVersion = version
     // Deletions, presence and the keys of layers matter only while the peer runs, so they never count as lost writes.
     if (kind === Kind.tombstone || isPresence(key) || this.isLayerKey(key)) return
@@ -68,7 +68,7 @@ export class LastWrites {
 
   /** A member that left after the write counts as a receiver, because a leaving member sends no confirmation. */
   areHeldBy({ contact, state }: Member): boolean {
-    return contact.heldVersion >= this.#volatileVersion || (state === 'left' && contact.stoppedAt >= this.#volatileAt)
+    return contact.ackedVersion >= this.#volatileVersion || (state === 'left' && contact.stoppedAt >= this.#volatileAt)
   }
 
   /** The receipt of a member outlasts the member. */

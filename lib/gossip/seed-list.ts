@@ -1,15 +1,15 @@
 import type { SeedKind } from './joining/seeds.js'
-import type { Life } from './life.js'
+import type { RunState } from './run-state.js'
 
 /** Holds the seeds, which survive `leave` and `start`, and takes their look-ups. `joining/seeds.ts` dials them. */
 export class SeedList {
-  readonly #life: Life
+  readonly #run: RunState
   readonly #own: { readonly name: string }
   readonly #kinds = new Map<string, SeedKind>()
   #hasFunction = false
 
-  constructor(life: Life, own: { readonly name: string }) {
-    this.#life = life
+  constructor(run: RunState, own: { readonly name: string }) {
+    this.#run = run
     this.#own = own
   }
 
@@ -23,9 +23,9 @@ export class SeedList {
   }
 
   /** Adds a seed, which is contacted until it answers. Returns false for a known seed and for the own address. */
-  add(address: string, kind: SeedKind = 'given', now = this.#life.now): boolean {
+  add(address: string, kind: SeedKind = 'given', now = this.#run.now): boolean {
     if (address === this.#own.name) return false
-    const { running } = this.#life
+    const { running } = this.#run
     const known = this.#kinds.get(address)
     this.#kinds.set(address, known ?? kind)
     running?.seeds.add(address, known ?? kind)
@@ -40,11 +40,11 @@ export class SeedList {
 
   /** Sets the addresses that a seed stands for, until `leave`. Addresses that are not live members are contacted. */
   list(seed: string, addresses: readonly string[], now: number): void {
-    this.#life.running?.seeds.list(seed, addresses, now)
+    this.#run.running?.seeds.list(seed, addresses, now)
   }
 
   /** Whether a host name or the seed function has yet to list its addresses. */
   set isLookingUp(isLookingUp: boolean) {
-    if (this.#life.running !== undefined) this.#life.running.joining.isLookingUp = isLookingUp
+    if (this.#run.running !== undefined) this.#run.running.joining.isLookingUp = isLookingUp
   }
 }

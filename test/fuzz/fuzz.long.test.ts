@@ -1,7 +1,7 @@
 import sinon from 'sinon'
 import t from 'tap'
-import { PullAnswer } from '../../lib/gossip/bulk/pull-answer.js'
-import { PartJoiner } from '../../lib/gossip/wire/pull.js'
+import { PullResponse } from '../../lib/gossip/bulk/pull-response.js'
+import { Reassembler } from '../../lib/gossip/wire/pull.js'
 import { BlockCoverage } from './coverage.js'
 import { corpusOf, Crash, Fuzzer } from './fuzzer.js'
 import { targets } from './targets.js'
@@ -16,7 +16,7 @@ for (const [name, target] of Object.entries(targets)) {
 }
 
 t.test('the seeds of pulls reach the joining of parts and the answer to a pull', async (t) => {
-  const spies = [sinon.spy(PartJoiner.prototype, 'add'), sinon.spy(PullAnswer.prototype, 'send')]
+  const spies = [sinon.spy(Reassembler.prototype, 'add'), sinon.spy(PullResponse.prototype, 'send')]
   t.teardown(() => sinon.restore())
   new Fuzzer(targets['pulls']!, [], 1).run()
   for (const spy of spies) t.ok(spy.callCount > 5, `${spy.callCount} calls`)

@@ -678,9 +678,9 @@ t.test('limits', async (t) => {
     }
     refused(() => gossip.set('x'.repeat(11), bytesOf(''), undefined, 1_000))
     refused(() => gossip.set('ääääää', bytesOf(''), undefined, 1_000))
-    refused(() => gossip.say('x'.repeat(11), bytesOf(''), 1_000, 'at once', 1_000))
+    refused(() => gossip.say('x'.repeat(11), bytesOf(''), 1_000, 'immediate', 1_000))
     refused(() => gossip.set('a', new Uint8Array(101), undefined, 1_000))
-    refused(() => gossip.say('a', new Uint8Array(101), 1_000, 'at once', 1_000))
+    refused(() => gossip.say('a', new Uint8Array(101), 1_000, 'immediate', 1_000))
     gossip.set('äääää', new Uint8Array(90), undefined, 1_000)
     refused(() => gossip.set('b', new Uint8Array(100), undefined, 1_000))
     t.same(gossip.view.keys(nameOf(1), 1_000), ['äääää'])
@@ -711,7 +711,7 @@ t.test('limits', async (t) => {
       for (let i = 0; i < 30; i++) one.gossip.set(`k${i}`, new Uint8Array(1_000), undefined, cluster.now)
     }
     t.throws(fill, { code: 'ERR_OVERLOAD' })
-    t.throws(() => one.gossip.say('e', bytesOf(''), 1_000, 'at once', cluster.now), { code: 'ERR_OVERLOAD' })
+    t.throws(() => one.gossip.say('e', bytesOf(''), 1_000, 'immediate', cluster.now), { code: 'ERR_OVERLOAD' })
     const count = one.keys(one).length
     t.ok(count < 21)
     one.tick()

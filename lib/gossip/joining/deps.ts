@@ -3,7 +3,7 @@ import type { GossipConfig } from '../config.js'
 import type { EffectQueue } from '../effect-queue.js'
 import type { MemberList } from '../membership/member-list.js'
 import type { Requests } from '../spread/requests.js'
-import type { Replication } from '../tables/replication.js'
+import type { TableReplication } from '../tables/replication.js'
 
 /** What joining and leaving use of a running peer. */
 export interface JoinDeps {
@@ -12,5 +12,5 @@ export interface JoinDeps {
   readonly random: Random
   readonly effects: EffectQueue
   readonly requests: Requests
-  readonly tables: Replication
+  readonly tables: TableReplication
 }

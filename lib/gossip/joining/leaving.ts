@@ -121,7 +121,7 @@ export class Leaving {
     const politeUntil = this.#since + leaveMs
     const lacking = [...this.#questions.keys()].filter((each) => this.#lacksWrites(each) && (each.isLive || !isKept))
     const isAwaited = lacking.some((each) => this.#questions.get(each)?.wasLive === true || now < politeUntil)
-    const isSeeking = !isKept && memberList.liveCount === 0 && this.#seeksHeir(now)
+    const isSeeking = !isKept && memberList.liveCount === 0 && this.#seeksSuccessor(now)
     const isPolite = (this.isUnheard || this.#deps.exchanges.awaitsStrangers) && now < politeUntil
     if (now >= this.#until || (!isAwaited && !isSeeking && !isPolite)) {
       this.#unconfirmed = lacking.map(({ name }) => name)
@@ -130,7 +130,7 @@ export class Leaving {
   }
 
   /** Dials the known addresses once. Returns whether a peer may still answer. */
-  #seeksHeir(now: number): boolean {
+  #seeksSuccessor(now: number): boolean {
     const { seeds, former, requests, joining } = this.#deps
     if (this.#tried === undefined) {
       const addresses = new Set([...former.addresses(), ...seeds.addresses()].slice(0, triedMax))
@@ -155,11 +155,11 @@ export class Leaving {
   }
 
   #lacksWrites(member: Member): boolean {
-    return member.contact.heldVersion < this.#holdings.writtenVersion || this.#deps.tables.mayLack(member, 'values')
+    return member.contact.ackedVersion < this.#holdings.writtenVersion || this.#deps.tables.mayLack(member, 'values')
   }
 
   #holdsLog(member: Member): boolean {
-    return member.contact.heldVersion >= this.#deps.memberList.self.maxVersion
+    return member.contact.ackedVersion >= this.#deps.memberList.self.maxVersion
   }
 
   /** Whether a member has confirmed everything, or has ended for certain. */

@@ -68,7 +68,7 @@ export class StandIn {
     this.#awaitsEcho = false
     if (!isNeeded) return
     const { rings, self } = this.#memberList
-    for (const member of rings[0].preceding(self, reach)) this.#watchlist.watchForNow(member, now, this.#lateMs)
+    for (const member of rings[0].preceding(self, reach)) this.#watchlist.watchTemporarily(member, now, this.#lateMs)
   }
 
   /** Whether this peer is one of the first `count` after a suspect that are no suspects themselves. */

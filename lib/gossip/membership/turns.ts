@@ -70,7 +70,7 @@ export class Turns {
   /** The latest heartbeat that any peer can have of a silent member. That peer would ignore a lower suspicion. */
   latestBeat(member: Member): number {
     if (!this.#areTaken) return member.beat
-    return member.beat + (member.contact.watchedForNow ? partnersBeats : othersBeats)
+    return member.beat + (member.contact.isWatchedTemporarily ? partnersBeats : othersBeats)
   }
 
   /** Restarts the timeout if an observer with a later turn confirms: the silence began only after its heartbeat. */

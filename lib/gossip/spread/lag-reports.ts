@@ -1,4 +1,4 @@
-import { takesPulls, type Member } from '../membership/member.js'
+import { supportsPulls, type Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
 import type { DigestEntry } from '../wire/digest.js'
 import { Message } from '../wire/message.js'
@@ -33,7 +33,7 @@ export class LagReports {
     const lead = this.#memberList.isSmall ? undefined : this.#leads.get(owner)
     if (lead === undefined || lead.version <= owner.maxVersion || now < lead.at + behindMs) return
     lead.at = now
-    if (!owner.isLive || !takesPulls(owner) || !this.#memberList.allPull) return
+    if (!owner.isLive || !supportsPulls(owner) || !this.#memberList.allPull) return
     this.#outbox.send('repair', owner, [writeOffer(this.#outbox.begin(Message.offer), 0, [owner], now)])
   }
 }

@@ -73,7 +73,7 @@ export function isShared(key: string): boolean {
  * Whether a key is one of the library's own, such as a service of the dispatcher. Such a key may exceed
  * `maxStateBytes`. Keys that hold users' data may not: escaped own keys, shared tables and presence.
  */
-export function isLibrarys(key: string): boolean {
+export function isInternalKey(key: string): boolean {
   return key === '' || (key.charCodeAt(0) === 0 && !isShared(key) && key[1] !== '\0' && key[1] !== 'p')
 }
 

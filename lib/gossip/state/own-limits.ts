@@ -3,7 +3,7 @@ import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { textLength } from '../wire/bytes.js'
 import { capabilitiesKey } from '../capabilities.js'
 import { entryOverheadBytes, libraryBytes, type GossipConfig } from '../config.js'
-import { isLibrarys } from './entry.js'
+import { isInternalKey } from './entry.js'
 import { TelepathineError } from '../../common/errors.js'
 import { sizeOfKeyValue } from './keyed-entries.js'
 import type { KeySpace } from './keyspace.js'
@@ -38,7 +38,7 @@ export function checkRoom(
   const tombstoneBytes = own.keyed.tombstoneBytes > 0 && countsTombstones() ? own.keyed.tombstoneBytes : 0
   // The announced capabilities do not count towards the user's limit.
   const size = own.valueBytes + tombstoneBytes + growth - own.sizeOf(capabilitiesKey)
-  if (growth <= 0 || size <= maxStateBytes + (isLibrarys(key) ? libraryBytes : 0)) return
+  if (growth <= 0 || size <= maxStateBytes + (isInternalKey(key) ? libraryBytes : 0)) return
   throw tooLarge(`this peer's keys and values would take ${size} bytes; maxStateBytes is ${maxStateBytes}`)
 }
 

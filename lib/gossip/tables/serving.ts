@@ -20,10 +20,10 @@ interface Repair {
   readonly peer: string
   readonly number: number
   readonly request: PartReceiver
-  readonly parts: PartSender
+  readonly sender: PartSender
   /** Set once the request has been read. */
   entries: EntryWriter | undefined
-  queuedBytes: number
+  backlogBytes: number
   activeAt: number
   /** Whether its next part waits in the slices. */
   isScheduled: boolean
@@ -83,15 +83,15 @@ export class Serving {
   #begin(peer: string, number: number, now: number): Repair | undefined {
     for (const [name, { activeAt }] of this.#repairs) if (name === peer || now > activeAt + staleMs) this.stop(name)
     if (this.#repairs.size >= thresholds.transfersMax) return void crossings.transfersMax++
-    const parts = new PartSender(this.#outbox, peer, Step.entries, number)
+    const sender = new PartSender(this.#outbox, peer, Step.entries, number)
     const request = new PartReceiver(heldBytesMax)
     const repair = {
       peer,
       number,
       request,
-      parts,
+      sender,
       entries: undefined,
-      queuedBytes: 0,
+      backlogBytes: 0,
       activeAt: now,
       isScheduled: false,
     }
@@ -111,12 +111,12 @@ export class Serving {
   }
 
   /** Sends more if the backlog of the connection allows it. */
-  pump(peer: string, queuedBytes: number, now: number): void {
+  pump(peer: string, backlogBytes: number, now: number): void {
     const repair = this.#repairs.get(peer)
     if (repair?.entries === undefined) return
     this.#now = now
-    if (queuedBytes < repair.queuedBytes) repair.activeAt = now
-    repair.queuedBytes = queuedBytes
+    if (backlogBytes < repair.backlogBytes) repair.activeAt = now
+    repair.backlogBytes = backlogBytes
     this.#schedule(repair)
   }
 
@@ -128,21 +128,21 @@ export class Serving {
   }
 
   #canSend(repair: Repair): boolean {
-    return this.#repairs.get(repair.peer) === repair && repair.queuedBytes < thresholds.queuedBytesHigh / 2
+    return this.#repairs.get(repair.peer) === repair && repair.backlogBytes < thresholds.queuedBytesHigh / 2
   }
 
   *#sendPart(repair: Repair): Steps {
-    const { entries, parts } = repair
+    const { entries, sender } = repair
     if (entries !== undefined && this.#canSend(repair)) {
       let rows = 0
-      if (parts.isIdle) {
+      if (sender.isIdle) {
         rows = entries.write(this.#writer, Math.min(thresholds.transferBatchBytes, partBytes) * 0.95, this.#now)
-        parts.begin(this.#writer.take())
+        sender.begin(this.#writer.take())
       }
-      const bytes = parts.send()
-      repair.queuedBytes += bytes
+      const bytes = sender.send()
+      repair.backlogBytes += bytes
       repair.activeAt = this.#now
-      if (parts.isIdle && entries.isDone) this.stop(repair.peer)
+      if (sender.isIdle && entries.isDone) this.stop(repair.peer)
       // A batch states how long its entries last, so it is written and sent at once. Its steps are counted afterwards.
       for (let steps = rows / rowsPerStep + bytes / bytesPerStep; steps >= 1; steps--) yield
     }

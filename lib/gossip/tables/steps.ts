@@ -80,7 +80,7 @@ export class PartSender {
 export class PartReceiver {
   readonly #bytesMax: number
   #count = 0
-  #parts: Writer | undefined
+  #buffer: Writer | undefined
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax
@@ -90,13 +90,13 @@ export class PartReceiver {
   receive(reader: Reader): Reader | 'lost' | undefined {
     if (reader.varint() !== this.#count++) return 'lost'
     const isLast = reader.u8() === 0
-    if (isLast && this.#parts === undefined) return reader
-    this.#parts ??= new Writer()
-    if (this.#parts.length + reader.left > this.#bytesMax) throw new Malformed('over the limit', 'size')
-    this.#parts.raw(reader.source, reader.at, reader.end)
+    if (isLast && this.#buffer === undefined) return reader
+    this.#buffer ??= new Writer()
+    if (this.#buffer.length + reader.left > this.#bytesMax) throw new Malformed('over the limit', 'size')
+    this.#buffer.raw(reader.source, reader.at, reader.end)
     if (!isLast) return undefined
-    const batch = this.#parts.give()
-    this.#parts = undefined
+    const batch = this.#buffer.give()
+    this.#buffer = undefined
     return new Reader(batch)
   }
 }

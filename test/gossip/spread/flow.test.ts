@@ -258,7 +258,7 @@ t.test('the wait for the own rate limit does not lower that limit', async (t) =>
       // Three seconds of writes wait all the time.
       const { bytesPerSecondMax } = writer.gossip.view.stats
       while (writer.gossip.view.stats.pendingBytes < Math.min(3 * bytesPerSecondMax, 600_000)) {
-        writer.gossip.say('event', new Uint8Array(5_000 + (i++ % 2)), 60_000, 'at once', cluster.now)
+        writer.gossip.say('event', new Uint8Array(5_000 + (i++ % 2)), 60_000, 'immediate', cluster.now)
       }
       writer.tick()
     }

@@ -159,7 +159,7 @@ long('a map is repaired while a long log of events is being pulled', async (t) =
 /** 100 members that are behind at every receipt. `lacksSince` returns the time of the oldest write that they lack. */
 function behindMembers(lacksSince: (now: number) => number) {
   const capabilities = { additions: new Set(['pulls']) }
-  const members = range(100).map((i) => ({ name: `${i}`, isLive: true, capabilities, contact: { heldVersion: 1 } }))
+  const members = range(100).map((i) => ({ name: `${i}`, isLive: true, capabilities, contact: { ackedVersion: 1 } }))
   const named = (name: string) => members[Number(name)]
   const memberList = { allPull: true, liveCount: 100, named }
   const flow = { isOverrun: () => true, ageAfter: (_: number, now: number) => now - lacksSince(now) }

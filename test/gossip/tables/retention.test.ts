@@ -1,7 +1,7 @@
 import t from 'tap'
 import { Slices } from '../../../lib/common/pure/slices.js'
 import { KeySpace } from '../../../lib/gossip/state/keyspace.js'
-import { Replication } from '../../../lib/gossip/tables/replication.js'
+import { TableReplication } from '../../../lib/gossip/tables/replication.js'
 import { Retention } from '../../../lib/gossip/tables/retention.js'
 
 /** A log gets records of this size at time 0. Returns when they are dropped. */
@@ -42,7 +42,7 @@ t.test("a partner's lag keeps records only where logs are pulled", async (t) => 
     const space = { maxVersion: 5, sharedBytes: 1e6, laggedAt: -Infinity, dropShared: () => [].values() }
     const memberList = { allPull, self: { space: {} }, changes: -1, withId: () => ({ space }) }
     const store = { slices: new Slices(), isExpiring: () => false, tick() {}, keepBudgets() {} }
-    const tables = new Replication({ store, memberList, own: {}, config: {}, sentVersion: () => 0 } as never, 1)
+    const tables = new TableReplication({ store, memberList, own: {}, config: {}, sentVersion: () => 0 } as never, 1)
     tables.logged(space as never, 0)
     for (let now = 500; now <= 2_000; now += 500) tables.tick(now)
     tables.reported({ id: 1, max: 4 } as never, 2_000)

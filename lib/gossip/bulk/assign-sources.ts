@@ -1,7 +1,7 @@
 /** Which source is asked for which log. */
 import type { Member } from '../membership/member.js'
 import type { LogPosition } from '../state/resync.js'
-import { listedLogsMax, type PartJoiner } from '../wire/pull.js'
+import { listedLogsMax, type Reassembler } from '../wire/pull.js'
 import type { PullWindow } from './window.js'
 
 /** A pull names one log for so many bytes of its window, so that the lists stay small beside the content. */
@@ -13,8 +13,8 @@ const restartGain = 2
 export interface PullSource {
   readonly member: Member
   readonly window: PullWindow
-  readonly parts: PartJoiner
-  /** The log of the unfinished batch in `parts`, and the version that the batch follows. */
+  readonly reassembler: Reassembler
+  /** The log of the unfinished batch in `reassembler`, and the version that the batch follows. */
   unfinished: { readonly log: Member; readonly version: number } | undefined
   pull: OpenPull | undefined
 }
@@ -28,7 +28,7 @@ export interface OpenPull {
 }
 
 /** A log that is being pulled. */
-export interface Wanted {
+export interface WantedLog {
   readonly offers: Map<PullSource, LogPosition>
   /** Highest offered version. Beyond it, broadcasts and small repairs are faster. */
   until: number
@@ -38,12 +38,12 @@ export interface Wanted {
   eventCount: number
   /** Whether a source reports the log's owner as stopped, so that the log grows no more. */
   hasEnded: boolean
-  isAsked: boolean
+  isRequested: boolean
   /** The source of the latest entries. */
   latest: PullSource | undefined
 }
 
-interface Room {
+interface Limits {
   /** How many further pulls may begin. */
   readonly pulls: number
   /** Whether a source whose speed is unknown goes before the fastest one. */
@@ -51,49 +51,49 @@ interface Room {
 }
 
 /** Spreads the logs that are not asked for over the idle sources, the fastest first. */
-export function deal(logs: ReadonlyMap<Member, Wanted>, room: Room): Map<PullSource, Member[]> {
-  const dealt = new Map<PullSource, Member[]>()
-  const countOf = (source: PullSource): number => dealt.get(source)?.length ?? 0
+export function assignSources(logs: ReadonlyMap<Member, WantedLog>, limits: Limits): Map<PullSource, Member[]> {
+  const assigned = new Map<PullSource, Member[]>()
+  const countOf = (source: PullSource): number => assigned.get(source)?.length ?? 0
   const hasRoom = (source: PullSource): boolean =>
-    dealt.has(source)
+    assigned.has(source)
       ? countOf(source) < Math.min(listedLogsMax, source.window.bytes / bytesPerLog)
-      : source.pull === undefined && dealt.size < room.pulls
-  const speedOf = ({ window }: PullSource): number => window.speed ?? (room.mayTry ? Number.MAX_VALUE : 0)
-  const give = (log: Member, source: PullSource | undefined): void => {
-    if (source !== undefined && dealt.get(source)?.push(log) === undefined) dealt.set(source, [log])
+      : source.pull === undefined && assigned.size < limits.pulls
+  const speedOf = ({ window }: PullSource): number => window.speed ?? (limits.mayTry ? Number.MAX_VALUE : 0)
+  const assign = (log: Member, source: PullSource | undefined): void => {
+    if (source !== undefined && assigned.get(source)?.push(log) === undefined) assigned.set(source, [log])
   }
   const holders = new Set<PullSource>()
   const open: { log: Member; sources: PullSource[]; holder: PullSource | undefined }[] = []
-  for (const [log, { offers, latest, isAsked }] of logs) {
+  for (const [log, { offers, latest, isRequested }] of logs) {
     // In a resync, another source may have collected more tombstones, and would begin the log again.
     const isBound = latest !== undefined && offers.has(latest) && log.maxVersion < log.gcVersion
     const sources = isBound ? [latest] : [...offers.keys()]
     const holder = holderOf(log, sources)
     if (holder !== undefined) holders.add(holder)
-    if (!isAsked) open.push({ log, sources, holder })
+    if (!isRequested) open.push({ log, sources, holder })
   }
   for (const { log, sources, holder } of open) {
     if (holder === undefined) continue
-    const isRival = (source: PullSource): boolean =>
+    const isMuchFaster = (source: PullSource): boolean =>
       !holders.has(source) && speedOf(source) > restartGain * speedOf(holder)
-    give(log, [...sources.filter(isRival), holder].find(hasRoom))
+    assign(log, [...sources.filter(isMuchFaster), holder].find(hasRoom))
   }
   // A source drops its unfinished batch if a pull leaves out that log.
-  const isFree = (source: PullSource): boolean => hasRoom(source) && (dealt.has(source) || !holders.has(source))
+  const isFree = (source: PullSource): boolean => hasRoom(source) && (assigned.has(source) || !holders.has(source))
   for (const { log, sources, holder } of open) {
     if (holder !== undefined) continue
-    give(log, sources.filter(isFree).sort((a, b) => countOf(a) - countOf(b) || speedOf(b) - speedOf(a))[0])
+    assign(log, sources.filter(isFree).sort((a, b) => countOf(a) - countOf(b) || speedOf(b) - speedOf(a))[0])
   }
-  return dealt
+  return assigned
 }
 
 /** The source that has sent most of the next value of a log. */
 function holderOf(log: Member, sources: Iterable<PullSource>): PullSource | undefined {
   let holder: PullSource | undefined
   for (const source of sources) {
-    const { unfinished, parts } = source
+    const { unfinished, reassembler } = source
     const isCurrent = unfinished?.log === log && unfinished.version === log.maxVersion
-    if (isCurrent && parts.heldBytes > (holder?.parts.heldBytes ?? 0)) holder = source
+    if (isCurrent && reassembler.heldBytes > (holder?.reassembler.heldBytes ?? 0)) holder = source
   }
   return holder
 }

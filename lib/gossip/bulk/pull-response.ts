@@ -22,7 +22,7 @@ export interface OpenBatch {
  * A batch travels in small parts. So a large value shows its progress, and the closing offer cannot overtake it. A
  * batch that is larger than the whole window stays unfinished, and the next pull continues it.
  */
-export class PullAnswer {
+export class PullResponse {
   isDone = false
   readonly #deps: BulkDeps
   readonly #name: string
