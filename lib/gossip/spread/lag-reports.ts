@@ -1,4 +1,5 @@
-import { supportsPulls, type Member } from '../membership/member.js'
+import type { LegacyMode } from '../bulk/legacy-mode.js'
+import type { Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
 import type { DigestEntry } from '../wire/digest.js'
 import { Message } from '../wire/message.js'
@@ -12,12 +13,14 @@ import type { Outbox } from './outbox.js'
  */
 export class LagReports {
   readonly #memberList: MemberList
+  readonly #legacyMode: LegacyMode
   readonly #outbox: Outbox
   /** By log: a version that a partner had before this peer, and when that was noticed or last reported. */
   readonly #leads = new WeakMap<Member, { readonly version: number; at: number }>()
 
-  constructor(memberList: MemberList, outbox: Outbox) {
+  constructor(memberList: MemberList, legacyMode: LegacyMode, outbox: Outbox) {
     this.#memberList = memberList
+    this.#legacyMode = legacyMode
     this.#outbox = outbox
   }
 
@@ -33,7 +36,7 @@ export class LagReports {
     const lead = this.#memberList.isSmall ? undefined : this.#leads.get(owner)
     if (lead === undefined || lead.version <= owner.maxVersion || now < lead.at + behindMs) return
     lead.at = now
-    if (!owner.isLive || !supportsPulls(owner) || !this.#memberList.allPull) return
+    if (!owner.isLive || !this.#legacyMode.allowsPulls(owner)) return
     this.#outbox.send('repair', owner, [writeOffer(this.#outbox.begin(Message.offer), 0, [owner], now)])
   }
 }

@@ -48,12 +48,12 @@ for (const kind of ['heartbeat', 'digest']) {
 }
 
 t.test('a broadcast of known entries delays a repair only beside an earlier release', async (t) => {
-  const isIncoming = (allPull: boolean): boolean => {
+  const isIncoming = (isOn: boolean): boolean => {
     const member = new Member(identify('127.0.0.1:1', 1))
-    const deps = { config: defaultConfig, memberList: { allPull }, lagReports: { heard: () => undefined } }
+    const deps = { config: defaultConfig, legacyMode: { isOn }, lagReports: { heard: () => undefined } }
     const repeated = { member, gap: false, advanced: false, reached: 5, latest: 9 }
     new Differences(deps as never).expectMore(repeated as never, 'stream', 0)
     return member.isIncoming(1)
   }
-  t.strictSame([isIncoming(true), isIncoming(false)], [false, true])
+  t.strictSame([isIncoming(false), isIncoming(true)], [false, true])
 })

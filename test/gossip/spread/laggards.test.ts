@@ -158,12 +158,15 @@ long('a map is repaired while a long log of events is being pulled', async (t) =
 
 /** 100 members that are behind at every receipt. `lacksSince` returns the time of the oldest write that they lack. */
 function behindMembers(lacksSince: (now: number) => number) {
-  const capabilities = { additions: new Set(['pulls']) }
-  const members = range(100).map((i) => ({ name: `${i}`, isLive: true, capabilities, contact: { ackedVersion: 1 } }))
+  const members = range(100).map((i) => ({ name: `${i}`, isLive: true, contact: { ackedVersion: 1 } }))
   const named = (name: string) => members[Number(name)]
-  const memberList = { allPull: true, liveCount: 100, named }
+  const memberList = { liveCount: 100, named }
+  const legacyMode = { allowsPulls: () => true }
   const flow = { isOverrun: () => true, ageAfter: (_: number, now: number) => now - lacksSince(now) }
-  return { members, laggards: new Laggards(memberList as never, undefined as never, flow as never) }
+  return {
+    members,
+    laggards: new Laggards(memberList as never, legacyMode as never, undefined as never, flow as never),
+  }
 }
 
 t.test('at most 64 members lag', async (t) => {

@@ -38,15 +38,16 @@ t.test('a pulled log does not keep the records before a key or an event', async 
 })
 
 t.test("a partner's lag keeps records only where logs are pulled", async (t) => {
-  const laggedAt = (allPull: boolean): number => {
+  const laggedAt = (isOn: boolean): number => {
     const space = { maxVersion: 5, sharedBytes: 1e6, laggedAt: -Infinity, dropShared: () => [].values() }
-    const memberList = { allPull, self: { space: {} }, changes: -1, withId: () => ({ space }) }
+    const memberList = { self: { space: {} }, changes: -1, withId: () => ({ space }) }
     const store = { slices: new Slices(), isExpiring: () => false, tick() {}, keepBudgets() {} }
-    const tables = new TableReplication({ store, memberList, own: {}, config: {}, sentVersion: () => 0 } as never, 1)
+    const deps = { store, memberList, legacyMode: { isOn }, own: {}, config: {}, sentVersion: () => 0 }
+    const tables = new TableReplication(deps as never, 1)
     tables.logged(space as never, 0)
     for (let now = 500; now <= 2_000; now += 500) tables.tick(now)
     tables.reported({ id: 1, max: 4 } as never, 2_000)
     return space.laggedAt
   }
-  t.strictSame([laggedAt(true), laggedAt(false)], [2_000, -Infinity])
+  t.strictSame([laggedAt(false), laggedAt(true)], [2_000, -Infinity])
 })

@@ -1,0 +1,69 @@
+import { supportsPulls, type Member } from '../membership/member.js'
+import type { MemberList } from '../membership/member-list.js'
+import type { Need } from './needs.js'
+
+/**
+ * Compatibility with releases up to 1.6.0, which push every large repair. Their pushes would starve pulls on the same
+ * link, so all peers fall back to pushes while such a member may be running.
+ *
+ * Pushes can fill a connection for longer than an event's TTL, and a pull would have to wait behind them. They
+ * therefore continue after the mode has turned off, until the receiver has caught up.
+ */
+export class LegacyMode {
+  readonly #memberList: MemberList
+  /** Valid until `MemberList.changes` increases. */
+  #cached: { readonly changes: number; readonly isOn: boolean } | undefined
+  /** Per partner: the version of each log, by ID, when the latest full push started. */
+  readonly #outgoing = new WeakMap<Member, ReadonlyMap<number, number>>()
+  /** Per log: the version up to which other peers may be pushing it to this one. */
+  readonly #incoming = new WeakMap<Member, number>()
+
+  constructor(memberList: MemberList) {
+    this.#memberList = memberList
+  }
+
+  get isOn(): boolean {
+    const memberList = this.#memberList
+    if (this.#cached === undefined || this.#cached.changes !== memberList.changes) {
+      const isOn = !supportsPulls(memberList.self) || memberList.members().some(isLegacy)
+      this.#cached = { changes: memberList.changes, isOn }
+    }
+    return this.#cached.isOn
+  }
+
+  /** Whether the mode is off, and the member is known to support pulls. */
+  allowsPulls(member: Member | undefined): boolean {
+    return !this.isOn && supportsPulls(member)
+  }
+
+  // ---- as a source
+
+  /** Whether a partner must receive these logs in a push, even if it supports pulls. */
+  requiresPush(partner: Member | undefined, needs: readonly Need[]): boolean {
+    if (this.isOn) return true
+    const pushed = partner && this.#outgoing.get(partner)
+    return pushed !== undefined && needs.some(({ member, from }) => from < (pushed.get(member.identity.id) ?? 0))
+  }
+
+  /** Records a full push. This includes one that the partner requested, since the mode may still be on there. */
+  recordPush(partner: Member, needs: readonly Need[]): void {
+    this.#outgoing.set(partner, new Map(needs.map(({ member }) => [member.identity.id, member.maxVersion])))
+  }
+
+  // ---- as a receiver
+
+  /** Whether other peers may be pushing a log to this one. */
+  isBeingPushed(log: Member): boolean {
+    return this.isOn || log.maxVersion < (this.#incoming.get(log) ?? 0)
+  }
+
+  /** Treats a log as being pushed until it reaches `version`. */
+  expectPush(log: Member, version: number): void {
+    this.#incoming.set(log, Math.max(this.#incoming.get(log) ?? 0, version))
+  }
+}
+
+/** Includes dead members, which may only be cut off. Capabilities arrive with the introduction; 1.0.0 has none. */
+function isLegacy(member: Member): boolean {
+  return member.state !== 'left' && member.introduced && !supportsPulls(member)
+}

@@ -1,0 +1,70 @@
+import { thresholds } from '../../common/pure/thresholds.js'
+import { supportsPulls, type Member } from '../membership/member.js'
+import { Message } from '../wire/message.js'
+import { writeEventCounts } from '../wire/pull.js'
+import { Batches, beginDelta, memberOf, sendDelta, sendOffer, type BulkDeps, type Recipient } from './batches.js'
+import type { Need } from './needs.js'
+import { introduce } from './offers.js'
+import { shouldSwitchToOffer, type PushExtent } from './repair-mode.js'
+
+export type PushRecipient = Recipient & { readonly canPull: boolean }
+
+/**
+ * Sends the start of each log that is new to the recipient, and returns a push for the remainder. A recipient that
+ * supports pulls also gets those logs' event counts, so that it can report the events it misses during the transfer.
+ */
+export function startPush(
+  deps: BulkDeps,
+  recipient: PushRecipient,
+  needs: readonly Need[],
+  extent: PushExtent,
+  now: number,
+): Push {
+  const { outbox, memberList, legacyMode } = deps
+  const remaining = introduce(deps, recipient.name, needs, now)
+  const isLocal = ({ member }: Need): number => Number(member === memberList.self)
+  if (extent === 'localLog') remaining.sort((a, b) => isLocal(b) - isLocal(a))
+  const unknown = needs.filter(({ from }) => from === 0).map(({ member }) => member)
+  if (recipient.canPull && supportsPulls(memberList.self) && remaining.length > 0 && unknown.length > 0)
+    outbox.stream('repair', recipient.name, [writeEventCounts(outbox.begin(Message.offer), unknown)])
+  const partner = memberOf(memberList, recipient)
+  if (partner !== undefined && extent === 'all') legacyMode.recordPush(partner, needs)
+  return new Push(deps, recipient, remaining, extent)
+}
+
+/** Sends logs as a series of deltas, until they are complete or the recipient can pull the remainder. */
+class Push {
+  readonly #deps: BulkDeps
+  readonly #recipient: Recipient
+  readonly #batches: Batches
+  readonly #extent: PushExtent
+  #hasOffered = false
+
+  constructor(deps: BulkDeps, recipient: Recipient, needs: readonly Need[], extent: PushExtent) {
+    this.#deps = deps
+    this.#recipient = recipient
+    this.#extent = extent
+    this.#batches = new Batches(deps, recipient, needs)
+  }
+
+  get current(): Member | undefined {
+    return this.#batches.current
+  }
+
+  get isDone(): boolean {
+    return this.#hasOffered || this.current === undefined
+  }
+
+  send(now: number): number {
+    const deps = this.#deps
+    const { current } = this
+    if (current === undefined) return 0
+    if (shouldSwitchToOffer(deps, this.#extent, memberOf(deps.memberList, this.#recipient), current)) {
+      sendOffer(deps, this.#recipient.name, 0, this.#batches.remaining, now)
+      this.#hasOffered = true
+      return 0
+    }
+    const range = this.#batches.write(beginDelta(deps), thresholds.transferBatchBytes, 'atLeastOne', now)
+    return range === undefined ? 0 : sendDelta(deps, this.#recipient.name)
+  }
+}

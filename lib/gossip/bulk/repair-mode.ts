@@ -1,0 +1,74 @@
+/** The rules for how missing entries travel from a source to a receiver. Nothing in this file sends a message. */
+import type { Member } from '../membership/member.js'
+import type { MemberList } from '../membership/member-list.js'
+import type { LegacyMode } from './legacy-mode.js'
+import type { Need } from './needs.js'
+import { unsolicitedBytesMax } from './offers.js'
+
+export type RepairMode =
+  /** The delta itself contains the entries. */
+  | { readonly kind: 'inline' }
+  /** The receiver pulls the entries at its own pace. `offers.ts` skips the round trip if there are only a few. */
+  | { readonly kind: 'offer' }
+  /** The source sends the entries as fast as the connection drains; see `push.ts`. */
+  | { readonly kind: 'push'; readonly extent: PushExtent }
+
+/** How much a push must send before it may offer the remainder to a receiver that supports pulls. */
+export type PushExtent = 'all' | 'localLog' | 'none'
+
+interface Deps {
+  readonly memberList: MemberList
+  readonly legacyMode: LegacyMode
+}
+
+interface Situation {
+  /** Undefined if the receiver isn't a member yet. */
+  readonly receiver: Member | undefined
+  readonly needs: readonly Need[]
+  readonly fitsDatagram: boolean
+  /** Whether the receiver is known to support pulls. */
+  readonly canPull: boolean
+  /** Whether the local peer has finished joining. */
+  readonly hasJoined: boolean
+}
+
+/** Decides how a source sends the entries that a receiver is missing. The first matching rule wins. */
+export function chooseRepairMode({ memberList, legacyMode }: Deps, situation: Situation): RepairMode {
+  const { receiver, needs, fitsDatagram, canPull, hasJoined } = situation
+  if (fitsDatagram) return { kind: 'inline' }
+  if (legacyMode.requiresPush(receiver, needs)) return { kind: 'push', extent: 'all' }
+  // If the process exited right after `joined()`, it would cut off a pull of the writes made before the join.
+  if (!hasJoined && needsAllOfLargeLog(needs, memberList.self)) return { kind: 'push', extent: 'localLog' }
+  // The receiver's capabilities may still arrive during the push.
+  if (!canPull) return { kind: 'push', extent: 'none' }
+  return { kind: 'offer' }
+}
+
+function needsAllOfLargeLog(needs: readonly Need[], log: Member): boolean {
+  if ((log.space?.contentBytes ?? 0) <= unsolicitedBytesMax) return false
+  return needs.some(({ member, from }) => member === log && from === 0)
+}
+
+/** Whether a push that is about to send `nextLog` should stop and offer the remainder. */
+export function shouldSwitchToOffer(
+  { memberList, legacyMode }: Deps,
+  extent: PushExtent,
+  receiver: Member | undefined,
+  nextLog: Member,
+): boolean {
+  const mustContinue = extent === 'all' || (extent === 'localLog' && nextLog === memberList.self)
+  return !mustContinue && legacyMode.allowsPulls(receiver)
+}
+
+/** Whether a receiver should respond to an offer by requesting a push instead of one window. */
+export function shouldRequestPush(
+  { memberList, legacyMode }: Deps,
+  source: Member,
+  logs: readonly Member[],
+  isMissingEvents: (log: Member) => boolean,
+): boolean {
+  // Every additional pull would queue behind local writes while events expire, so ask for everything in one.
+  // Keys alone are better pulled in windows, which skip the values that are replaced in the meantime.
+  if (!memberList.isJoining && source.hasSendBacklog && logs.some(isMissingEvents)) return true
+  return logs.some((log) => legacyMode.isBeingPushed(log))
+}
