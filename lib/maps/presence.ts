@@ -30,7 +30,7 @@ export interface PresenceEvents<M = unknown> {
 }
 
 /**
- * The time from the start or return of a peer to its stop. All its entries end with it.
+ * The period from when a peer starts or comes back until it stops. All of its entries expire when the period ends.
  *
  * @internal
  */
@@ -119,7 +119,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   }
 
   /**
-   * Number of names, hidden ones included. It never takes a search.
+   * The number of names, including hidden ones. Unlike `size`, it never requires a scan.
    *
    * @internal
    */
@@ -171,7 +171,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
     return false
   }
 
-  /** Copies the entries, because the `peer` of an own one is a getter, which would be printed without its value. */
+  /** Copies the entries, because a local entry's `peer` is a getter, which would be printed without its value. */
   *#printed(): IterableIterator<[string, PresenceEntry<M>[]]> {
     for (const name of this.names()) yield [name, this.get(name).map(({ peer, meta }) => ({ peer, meta }))]
   }
@@ -186,9 +186,9 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   }
 }
 
-/** What the keys of entries begin with; name of the list, name, and number follow, with a NUL between them. */
+/** The key prefix for entries. It is followed by the list name, the name and a sequence number, separated by NULs. */
 const mark = '\0p'
-/** How long the entries of a peer that returns are held back: it may have ended some of them meanwhile. */
+/** The delay before a returning peer's entries are restored, because it may have removed some while it was away. */
 const returnMs = 1_000
 
 /** What {@link Tracked} uses of its peer. */
@@ -197,7 +197,7 @@ export interface TrackedDeps {
   /** Name of this peer. */
   name(): string
   now(): number
-  /** The own log has changed. */
+  /** Called when the local log has changed. */
   wrote(): void
   /** Calls `run` once after `ms`; returns a function that cancels it. */
   after(ms: number, run: () => void): () => void
@@ -212,7 +212,7 @@ interface PeerEntries extends Stay {
   readonly peer: string
   /** The entries, by stored key. */
   readonly entries: Map<string, PresenceEntry>
-  /** Cancels the return of the entries from an earlier stay. */
+  /** Cancels the pending restore of the entries from an earlier stay. */
   cancelReturn?: () => void
 }
 
@@ -277,7 +277,7 @@ export class Tracked {
     }
   }
 
-  /** This peer stops: it knows no others any more. */
+  /** Forgets all other peers when this peer stops. */
   stop(): void {
     for (const peer of this.#live.keys()) this.#end(peer)
     this.#keys.clear()
@@ -299,7 +299,7 @@ export class Tracked {
     this.#change(peer, (stay) => this.#leave(stay, key))
   }
 
-  /** Changes an entry of a live peer, after the tasks about that peer. */
+  /** Changes a live peer's entry, after any tasks that are already queued for that peer. */
   #change(peer: string, change: (stay: PeerEntries) => void): void {
     const stay = this.#live.get(peer)
     if (stay === undefined) return
@@ -307,7 +307,7 @@ export class Tracked {
     else change(stay)
   }
 
-  /** A peer is alive. If it was so before, its entries are still known. */
+  /** Marks a peer as alive. If it was alive before, its entries are still known and are restored after a delay. */
   #begin(peer: string): void {
     const stay: PeerEntries = this.#live.get(peer) ?? { peer, isOver: false, entries: new Map() }
     this.#live.set(peer, stay)
@@ -352,7 +352,7 @@ export class Tracked {
   readonly #runSlice = (): void => {
     const wasIdle = this.#slices.isIdle
     this.#slices.run()
-    // A last slice without work leaves all its steps to the next task.
+    // One final, idle slice resets the step budget for the next task.
     this.#cancelSlice = wasIdle ? undefined : this.#deps.after(0, this.#runSlice)
   }
 
@@ -389,7 +389,7 @@ function placeOf(key: string): Place | undefined {
   return { list: key.slice(mark.length, middle), name: key.slice(middle + 1, end < 0 ? key.length : end) }
 }
 
-/** The own name is final once the peer has started. */
+/** `peer` is a getter because the local peer's name isn't final until it has started. */
 function ownEntry(owner: Pick<TrackedDeps, 'name'>, meta: unknown): PresenceEntry {
   return {
     get peer() {

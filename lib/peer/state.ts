@@ -51,7 +51,7 @@ export class ClusterState {
     this.#deps = deps
   }
 
-  /** Like `view.peer`, with the measurements that take the time. */
+  /** Like `view.peer`, but includes the measurements that depend on the current time. */
   detail(peer: string): PeerView | undefined {
     return this.view.peer(peer, this.#deps.clock.now())
   }
@@ -98,7 +98,7 @@ export class ClusterState {
     if (!found) return undefined
     const { value, version, deadline } = found
     const bytes = value.length
-    // versions count from the first key: an announcement before it is left out
+    // Versions are counted from the first key, so the capability announcement that precedes it is excluded.
     const counted = view.hasAnnounced(peer) ? version - 1 : version
     const decoded = bytes > bytesMax ? undefined : this.#valueOf(peer, value)
     return { value: decoded, bytes, version: counted, expiresAt: this.unixTime(deadline) }

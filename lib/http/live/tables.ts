@@ -25,10 +25,10 @@ import { Table } from './table.js'
 /** Longest text that a peer provides about itself. */
 const textLengthMax = 300
 
-/** Most rows of the table `shared`: there can be a presence list for each of many rooms. */
+/** Row limit for the `shared` table, because an app may have many rooms, each with its own presence list. */
 const sharedMax = 500
 
-/** Most rows of the table `problems`: all peers of a large cluster can have the same one. */
+/** Row limit for the `problems` table, because every peer in a large cluster may report the same problem. */
 const problemsMax = 200
 
 const unreported = { open: null, waiting: null, listeners: null, shards: null }
@@ -103,7 +103,7 @@ export class LiveTables {
     }
   }
 
-  /** No update follows for now. */
+  /** Call this when no more updates are expected for a while. */
   pause(): void {
     this.#counts.pause()
   }

@@ -12,7 +12,7 @@ export interface PageDeps {
   readonly processes: () => readonly string[]
   /** Unix time in ms. */
   readonly now: () => number
-  /** Throws if the request must not read. */
+  /** Throws if the request doesn't have read access. */
   readonly checkRead: (request: IncomingMessage) => void
 }
 

@@ -20,7 +20,7 @@ import {
   type WireRequest,
 } from '../wire.js'
 
-/** Most bytes of waiting pushes, as for the waiting calls of a dispatcher. */
+/** The maximum total size of queued pushes, the same as for a dispatcher's queued calls. */
 const waitingBytesMax = 256 << 20
 
 /** The last reply to a push. */
@@ -111,7 +111,7 @@ export class PushInbox {
     return waiting.length === 0 ? undefined : sleep(this.#deps.port.clock, 0)
   }
 
-  /** Requests and pushes that the agent holds at most. */
+  /** The maximum number of requests and pushes that the agent can hold, running or queued. */
   get capacity(): number {
     const { concurrency, queueMax } = this.#requests.slots
     return concurrency + queueMax

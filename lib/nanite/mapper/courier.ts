@@ -10,10 +10,10 @@ import type { RequestSettings } from '../options.js'
 import type { Failure, Order } from './order.js'
 import type { AgentSelector } from './selectors.js'
 
-/** Most full agents that a request is offered to, unless it waits for room. */
+/** The maximum number of busy agents to try for a request, unless the request waits for capacity. */
 const busyMax = 3
 
-/** The failure of an order that waited for room when its last agent disappeared. */
+/** The failure for an order that was waiting for capacity when its last agent disappeared. */
 export const outOfReach: Failure = { code: 'ERR_NO_WORKER', message: 'the agent is out of reach' }
 
 /** What a {@link Courier} needs from its mapper. */
@@ -27,13 +27,13 @@ export interface CourierDeps {
   readonly pushes: Dispatcher
   /** The order has failed at an agent. */
   failed(order: Order, agent: string, failure: Failure): void
-  /** The only agent of the order has not begun it, and no other is in reach. */
+  /** Called when the order's only agent hasn't started it and no other agent is reachable. */
   stranded(order: Order, agent: string, failure: Failure): void
   /** An agent returned a push that it had accepted. Returns a new order for it. */
   reopen(order: Order): Order
 }
 
-/** The way of an order to one agent. */
+/** The state of an order's delivery to one agent. */
 interface Delivery {
   order: Order
   /** The identity that the job lists as a target. */
@@ -49,7 +49,7 @@ interface Delivery {
   cancelTimer?: () => void
 }
 
-/** Takes orders straight to agents: chooses them, waits for room, and replaces an agent that has not begun. */
+/** Sends orders directly to agents: selects them, waits for capacity, and fails over if an order wasn't started. */
 export class Courier {
   readonly #deps: CourierDeps
   readonly #backlog: Backlog<Delivery>
@@ -86,7 +86,7 @@ export class Courier {
     this.#backlog.retrySoon()
   }
 
-  /** Ends the waits for room, as all agents are out of reach. */
+  /** Gives up on the deliveries that are waiting for capacity, because no agent is reachable. */
   strandWaiting(failure: Failure): void {
     for (const delivery of this.#backlog.clear()) this.#giveUp(delivery, failure)
   }
@@ -98,7 +98,7 @@ export class Courier {
       cancelTimer?.()
       this.#deps.failed(order, agent, failure)
     }
-    // A named grace of 0 would also end the jobs that other stops wait for, if the mapper owns the queue.
+    // If the mapper owns the queue, an explicit grace of 0 would also abort jobs that other shutdowns are waiting for.
     const { pushes, requests } = this.#deps
     await Promise.all([pushes, requests].map((work) => partsOf(work).lifecycle.ownStop.stop(undefined, 0)))
     await Promise.all(this.#attempts)

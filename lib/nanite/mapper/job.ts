@@ -60,7 +60,7 @@ export class Job<T = unknown> {
    */
   readonly intermediate_state: Record<string, Record<string, unknown[]>> = {}
   readonly #deps: JobDeps<T>
-  /** Callbacks run in the context of their request, also from the timers that all requests share. */
+  /** Callbacks run in their request's async context, even when triggered by a timer that all requests share. */
   readonly #context = new AsyncResource('telepathine:job')
   #intermediateResults = 0
   #isCompleted = false

@@ -17,7 +17,7 @@ export interface QueuedDeps {
 /** Sends the orders of a mapper through the durable queue. */
 export class QueuedOrders {
   readonly #deps: QueuedDeps
-  /** Orders whose outcome is open, and the controllers that end the wait for it. */
+  /** Orders that are awaiting an outcome, each with the controller that aborts the wait. */
   readonly #open = new Map<Order, AbortController>()
 
   constructor(deps: QueuedDeps) {
@@ -82,7 +82,7 @@ export class QueuedOrders {
     order.job.addError(identity, new RemoteError(remote, identity))
   }
 
-  /** The order may be in the queue all the same. A push that is known to be there is not lost at a stop. */
+  /** A failed order may still be in the queue. A push that is known to be stored isn't reported as lost at shutdown. */
   #fail(order: Order, agent: string, code: Failure['code'], message: string): void {
     this.#open.get(order)?.abort()
     const isSafe = order.job.completed && code === 'ERR_STOPPED'

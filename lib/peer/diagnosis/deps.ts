@@ -24,7 +24,7 @@ export interface CheckDeps {
   }
 }
 
-/** A condition that is checked each second is over when it has not shown for this long. */
+/** A condition that is checked every second is cleared once it hasn't been seen for this long. */
 export const conditionLastsMs = 3_000
 
 /** Names the first few: `a, b, c and 2 more`. */

@@ -72,7 +72,7 @@ export class Diagnosis {
     return reported && (state === 'alive' || state === 'suspect') ? reported : []
   }
 
-  /** Whether a stall of this process explains a rejection: the datagram grew old in the socket. */
+  /** Whether a local stall explains a rejection, because the datagram went stale in the socket buffer. */
   explains(cause: RejectionCause): boolean {
     if (cause !== 'security:clock') return false
     const now = this.#deps.clock.now()
@@ -103,7 +103,7 @@ export class Diagnosis {
     this.#checks = undefined
     problems.isWatching = false
     problems.clear()
-    // Publishes the empty list, because the own log outlasts a stop and would show old problems after a restart.
+    // Publishes the empty list, because the local log survives a shutdown and would show old problems after a restart.
     this.#publish()
     this.#reported.clear()
   }

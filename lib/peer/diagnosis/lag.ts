@@ -1,6 +1,6 @@
 import { type CheckDeps, conditionLastsMs, firstFew } from './deps.js'
 
-/** A burst or a short outage is over sooner. */
+/** How long lag must last before it is reported. Bursts and short outages clear up sooner. */
 const patienceMs = 5_000
 
 /** Finds the peers that stay behind this peer's updates, and notices when this peer stays behind others. */
@@ -18,7 +18,7 @@ export class LagCheck {
     const lags = view.lags(now)
     if (lags === undefined && this.#since.size === 0) return
     const { readers = [], owners = [] } = lags ?? {}
-    // A newcomer is expected to copy.
+    // A joining peer is expected to lag during its initial sync.
     const peers = owners.length > 0 && view.hasJoined ? [view.name, ...readers] : readers
     this.#since = new Map(peers.map((peer) => [peer, this.#since.get(peer) ?? now]))
     for (const [peer, since] of this.#since) {

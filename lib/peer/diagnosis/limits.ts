@@ -1,8 +1,8 @@
 import type { CheckDeps } from './deps.js'
 
-/** Counting takes time with the number of peers. */
+/** The check interval. The cost of counting grows with the number of peers. */
 const everyMs = 5_000
-/** Shares of a limit from which it is near, and as good as reached. */
+/** The fractions of a limit at which it is reported as near and as reached. */
 const nearShare = 0.8
 const reachedShare = 0.98
 
@@ -45,7 +45,7 @@ export class LimitCheck {
     const state = used < reachedShare * limit ? 'near' : 'reached'
     const cause = `the limit ${option} is ${state}: ${used} of ${limit}`
     const { problems } = this.#deps
-    // The second line needs a subject of its own. The first problem is not over then.
+    // After "near", "reached" needs its own subject to be logged. The original problem stays active too.
     const subject = state === 'reached' && this.#near.has(option) ? `${option} reached` : option
     if (state === 'near') this.#near.add(option)
     for (const each of new Set([option, subject])) {

@@ -3,7 +3,7 @@ import type { CheckDeps } from './deps.js'
 
 /**
  * Names the cause of missed events. The gap looks the same whether they expired or `maxEventBytes` dropped them. So the
- * report waits for the next check, when a stall or a full log has shown.
+ * report waits for the next check, by which time a stall or a full log has been detected.
  */
 export class MissedEventCheck {
   readonly #deps: CheckDeps

@@ -2,14 +2,14 @@ import { isLoopback, parseAddress } from '../../net/address/address.js'
 import { type CheckDeps, conditionLastsMs, firstFew } from './deps.js'
 
 /**
- * Heartbeats for which an observer must leave datagrams unanswered. While other datagrams arrive it takes many, because
- * a path that has recovered is tried again only with every tenth heartbeat.
+ * Heartbeat intervals without a UDP response from an observer before UDP is reported blocked. The threshold is higher
+ * while other datagrams are arriving, because a recovered path is only retried on every tenth heartbeat.
  */
 const beatsWithoutAny = 30
 const beatsWithOthers = 150
-/** Least time for that. The dials that could show a wrong address have ended by then. */
+/** The minimum wait before reporting blocked UDP. By then, any dials that could reveal a wrong address are done. */
 const patienceMsMin = 15_000
-/** A peer is out of reach after so many failed dials, with pauses between them. A crashed one is dead by then. */
+/** Failed dials, `pauseMs` apart, before a peer is reported as unreachable. A crashed peer is declared dead by then. */
 const failuresMin = 2
 const pauseMs = 4_000
 /** Without UDP, a peer is dialled once it has been an observer for this long. */
@@ -94,7 +94,7 @@ export class PathCheck {
     else transport.reaches?.(peer).then(ended, () => ended(false))
   }
 
-  /** Returns whether the own address is wrong. */
+  /** Returns whether this peer's address is wrong. */
   #checkOwnAddress(): boolean {
     const {
       view: { name },
@@ -123,7 +123,7 @@ export class PathCheck {
     const isSilent = this.#silentMs >= patienceMs(beatsWithoutAny)
     // a single datagram from the other side does not end the problem
     const msMin = patienceMs(isSilent || problems.counts.udp > 0 ? beatsWithoutAny : beatsWithOthers)
-    // A paused process answers over TCP no more than over UDP.
+    // A paused process doesn't respond over TCP either.
     const hasTCP = (peer: string): boolean =>
       !this.#doubts.has(peer) &&
       view.peer(peer, clock.now())?.muteMs === 0 &&

@@ -4,7 +4,7 @@ import type { Finding, ProblemKind } from '../health/problems.js'
 import { blockedRemedy } from '../health/seed-refusals.js'
 import type { CheckDeps } from './deps.js'
 
-/** A refusal counts once it has recurred for this long. A peer that is killed can break off a handshake or two. */
+/** A rejection is reported once it has recurred for this long, because a killed peer can abort a handshake or two. */
 const recursMs = 3_000
 /** A misconfigured peer tries again sooner than this. */
 const lastsMs = 15_000

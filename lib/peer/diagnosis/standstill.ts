@@ -73,7 +73,7 @@ export class StandstillCheck {
 
   #report(peers: readonly string[]): void {
     const { view, problems } = this.#deps
-    // A log whose signature is refused stands still too, and that problem names the cause.
+    // A log with a rejected signature also stalls, and the `key` problem already reports the cause.
     if (view.config.identified && problems.counts.key > 0) return
     problems.report(
       {

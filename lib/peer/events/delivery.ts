@@ -27,9 +27,9 @@ export interface DeliveryDeps {
   readonly stamps: Stamps
   /** A handler may stop the peer: the rest of a batch is not delivered then. */
   readonly lifecycle: PeerLifecycle
-  /** The stamp of a key's deletion by a believer; 0: none that is remembered. */
+  /** The stamp of the latest deletion of a believed key, or 0 if none is remembered. */
   deletionOf(key: string): number
-  /** An own key has changed. */
+  /** Called when a local key has changed. */
   wrote(): void
   rejected(from: string, reason: string, cause: RejectionCause): void
 }
@@ -42,7 +42,7 @@ export class Delivery {
   readonly knows = new Topics<Handler>()
   readonly beliefs: Beliefs
   readonly #deps: DeliveryDeps
-  /** The expiries of own keys that a stop has cut off. They precede the first batch after the next start. */
+  /** Local key expirations left undelivered at shutdown. They are delivered before the first batch after a restart. */
   readonly #postponed: Notice[] = []
 
   constructor(deps: DeliveryDeps) {

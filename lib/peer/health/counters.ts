@@ -16,20 +16,20 @@ export interface CountersDeps {
   readonly rejections: Rejections
 }
 
-/** Ranges of the delay of values, in seconds: from a direct broadcast to a repair. */
+/** Histogram buckets for replication latency, in seconds. They span everything from a direct broadcast to a repair. */
 const delayBounds = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60]
 
-/** What can be measured of a peer: counters since it was made, and gauges. Events only count; readers do the rest. */
+/** A peer's gauges and its counters since creation. Events only increment counters; the rest is computed on read. */
 export class Counters {
-  /** Own changes. */
+  /** Local writes. */
   readonly own = { set: 0, delete: 0, say: 0 }
-  /** Changes of other peers, and own keys that expired. */
+  /** Remote writes, and local keys that expired. */
   readonly heard = { set: 0, delete: 0, expired: 0, say: 0, missed: 0 }
   /** Changes of membership. */
   readonly peers = { new: 0, start: 0, left: 0, failed: 0, forgotten: 0, suspect: 0, trust: 0 }
   /** Frames of the layers on the peer, and their bytes. */
   readonly frames = { sent: { messages: 0, bytes: 0 }, received: { messages: 0, bytes: 0 } }
-  /** Messages of the layers whose kind only a later release knows: skipped. */
+  /** Layer messages that were skipped because their kind is from a newer release. */
   unknownFrames = 0
   /**
    * Seconds from a value being set to its arrival here, by the clocks of both peers. Excludes values that were set
@@ -61,7 +61,7 @@ export class Counters {
     }
   }
 
-  /** Counts peers, keys and events; takes time with the number of peers. */
+  /** Counts peers, keys and events. The cost grows with the number of peers. */
   census(): GossipCensus {
     return this.view.census(this.#deps.clock.now())
   }

@@ -10,8 +10,8 @@ import { BrokerConnection, type OperationLimits } from './connection.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * Limit of a single try, in multiples of the time that an operation is repeated: queues may have to be created first.
- * The second one is for operations that transfer a lot.
+ * The timeout for a single attempt, as a multiple of `persistMs`, since queues may have to be created first.
+ * `transferFactor` is for operations that transfer a lot of data.
  */
 const tryFactor = 4
 export const transferFactor = 40
@@ -23,17 +23,17 @@ export type Connect = (signal: AbortSignal) => Promise<ChannelModel>
 
 export interface BrokerClientDeps {
   readonly connect: Connect
-  /** How long operations are repeated, milliseconds. */
+  /** How long to keep retrying an operation, in milliseconds. */
   readonly persistMs: number
   /** See {@link BrokerConnection.over}. */
   readonly turnQueue: string
-  /** Declares on a new connection what is always needed. */
+  /** Makes the declarations that every new connection needs. */
   readonly prepare: (connection: BrokerConnection) => Promise<void>
   /** Called when a lost connection has been replaced. */
   readonly reconnected: () => void
 }
 
-/** Keeps a connection to the broker, and repeats operations that fail while there is none. */
+/** Maintains a connection to the broker, and retries operations that fail while it is disconnected. */
 export class BrokerClient {
   readonly #deps: BrokerClientDeps
   #connection: BrokerConnection | undefined
@@ -77,7 +77,7 @@ export class BrokerClient {
   }
 
   /**
-   * Runs an operation, and repeats it while the broker is away.
+   * Runs an operation, and retries it while the broker is unavailable.
    *
    * @param operation gets the number of earlier tries, which may have had an effect
    * @param factor limits each try to this multiple of `persistMs`
@@ -126,7 +126,7 @@ export class BrokerClient {
     return connection
   }
 
-  /** Repeats the first declarations, as a broker that has just started may not have all its queues yet. */
+  /** Retries the initial declarations, because a broker that has just started may not have all its queues yet. */
   async #declare(connection: BrokerConnection): Promise<void> {
     const until = Date.now() + this.#deps.persistMs
     await retry(() => this.#deps.prepare(connection), {

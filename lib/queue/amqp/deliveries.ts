@@ -21,7 +21,7 @@ const againMs = 200
 const againMsMax = 2_000
 /** The limit of AMQP for unacknowledged messages of a consumer, which has 16 bits. */
 const prefetchMax = 2 ** 16 - 1
-/** How long a job is held while the node with its key is down. Then it goes behind the others. */
+/** How long a job is held while the node that stores its key is down, before it moves to the back of the queue. */
 const keyAgainMs = 1_000
 /** How much clocks may differ. */
 const skewMs = 5_000
@@ -195,7 +195,7 @@ export class BrokerDeliveries {
 
   // ---- jobs
 
-  /** Holds a job, and examines it until the broker answers. To return it would count as an attempt. Never rejects. */
+  /** Holds a job and retries its checks until the broker responds, since a nack costs an attempt. Never rejects. */
   async #received(consumer: BrokerConsumer, channel: Channel, message: ConsumeMessage): Promise<void> {
     const { messageId, headers = {} } = message.properties
     const header = decodeHeader(headers)
@@ -261,8 +261,8 @@ export class BrokerDeliveries {
   // ---- keys
 
   /**
-   * Whether a job is the valid one of its key. Others are removed. While the broker cannot answer, the job goes behind
-   * the others, unless it is doubtful: then {@link BrokerDeliveries.isCurrent} asks again.
+   * Whether a job owns its key. If not, it is removed. While the broker can't respond, the job moves to the back of
+   * the queue, unless it is doubtful, in which case {@link BrokerDeliveries.isCurrent} checks again.
    */
   async #hasKey(delivery: BrokerDelivery): Promise<boolean> {
     const {
@@ -280,7 +280,7 @@ export class BrokerDeliveries {
     return false
   }
 
-  /** Renews the time after which the key of a job is forgotten. */
+  /** Renews the TTL of a job's key. */
   async #renewKey({ token, header: { isKeyed, jobId } }: BrokerDelivery): Promise<void> {
     const isValid = !isKeyed || (await this.#deps.keys.isValid(token, jobId))
     if (isValid === false) log('%s: its key has expired, and belongs to another job now', token)

@@ -132,7 +132,7 @@ export class LocalConsumers {
     for (const { held } of this.#parked) this.#deps.jobStore.requeue(held, held.attempt, 0, now)
   }
 
-  /** The pauses and limits, as a part of a read or a transaction. */
+  /** Returns the pauses and limits. Call it inside a read or a transaction. */
   rules(): Rules {
     const { records } = this.#deps
     return this.#rules.read(records.get(pausesName), records.get(limitsName))
@@ -140,7 +140,7 @@ export class LocalConsumers {
 
   // ---- taking jobs
 
-  /** Takes jobs that may begin, of one service or of all, for consumers that may hold more. */
+  /** Takes runnable jobs, for one service or all of them, on behalf of consumers with free slots. */
   look(service?: string): void {
     this.#look(service === undefined ? this.#consumers : (this.#byName.get(noticedName(service)) ?? []))
   }
@@ -207,7 +207,7 @@ export class LocalConsumers {
     this.#lookIn(ms)
   }
 
-  /** Looks after this time at the latest. */
+  /** Schedules a check for jobs in `ms`, unless one is due sooner. */
   #lookIn(ms: number): void {
     const { clock } = this.#deps
     if (clock.now() + ms >= this.#lookAt) return
@@ -335,7 +335,7 @@ export class LocalConsumers {
     }
   }
 
-  /** True if the queue cannot be read: the outcome of a cancelled job stays all the same. */
+  /** Returns true if the queue can't be read, which is safe because a cancelled job keeps its outcome anyway. */
   #isHeld(held: HeldJob): boolean {
     try {
       return this.#deps.read(() => this.#deps.jobStore.isHeld(held))

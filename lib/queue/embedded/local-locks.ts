@@ -4,7 +4,7 @@ import type { EngineLock, LockRequest } from '../engine.js'
 import type { LockTable, LockUser } from './lock-table.js'
 import type { Step } from './writer.js'
 
-/** Pause before a lock that could not be given up is given up again. */
+/** The delay before retrying a failed lock release. */
 const againMs = 1_000
 
 export interface LocalLocksDeps {
@@ -25,7 +25,7 @@ export interface LocalLocksDeps {
  */
 export class LocalLocks {
   readonly #deps: LocalLocksDeps
-  /** Functions that have a request look at its lock. */
+  /** Callbacks that wake a waiting request so that it rechecks its lock. */
   readonly #waiting = new Map<number, () => void>()
   #ids = 0
 
@@ -58,12 +58,12 @@ export class LocalLocks {
       signal.removeEventListener('abort', look)
       this.#waiting.delete(user.id)
     }
-    // in the background: it is repeated while the queue cannot be written
+    // Not awaited, because it retries for as long as the queue is unwritable.
     void leave()
     return undefined
   }
 
-  /** The words of a notice after `lock`. */
+  /** Handles a `lock <process> <id>` notice. */
   notified(process: string, id: string): void {
     if (process === this.#deps.process) this.#waiting.get(Number(id))?.()
   }
@@ -79,7 +79,7 @@ export class LocalLocks {
     for (const name of table.orphans()) addNotice(notices, table.pass(name, now))
   }
 
-  /** The same in a transaction of its own, if there are any: a release without locks may have removed the process. */
+  /** Hands off orphaned locks in a new transaction. A version without lock support may have removed their process. */
   async checkOrphans(): Promise<void> {
     const { table, read, write } = this.#deps
     if (read(() => table.orphans()).length > 0) await write((_, now, notices) => this.passOrphans(now, notices))

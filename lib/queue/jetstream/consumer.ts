@@ -10,10 +10,10 @@ import type { StreamRules } from './rules.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Pause before a start is requested again when the server did not answer. */
+/** The delay before retrying a request for a rate limit permit when the server didn't respond. */
 const againMs = 100
 
-/** `free`: the job may begin. `paced`: it has a start of the rate limit for that. `back`: it has to be returned. */
+/** `free`: the job may start. `paced`: it may start, and has a rate limit permit. `back`: it must be returned. */
 export type Passage = 'free' | 'paced' | 'back'
 
 export interface StreamConsumerDeps {
@@ -21,7 +21,7 @@ export interface StreamConsumerDeps {
   readonly pull: Omit<PullerDeps, 'room'>
   readonly rules: StreamRules
   readonly records: EngineRecords
-  /** Has the server drop requests that have ended. */
+  /** Makes the server drop pull requests that have ended. */
   readonly flush: () => Promise<void>
 }
 
@@ -33,8 +33,8 @@ interface Turn {
 }
 
 /**
- * Pulls the jobs of a service as far as its pause and its limit allow. Under a limit it pulls only the jobs for the
- * next moment. Those wait in a line for their starts, which all processes take from one record.
+ * Pulls a service's jobs, subject to its pause state and rate limit. When rate limited, it pulls only the jobs that
+ * can start soon. These wait in line for permits to start, which all processes take from one shared record.
  */
 export class StreamConsumer {
   readonly rechecks = new Rechecks()
@@ -48,11 +48,11 @@ export class StreamConsumer {
   /** Deliveries that were passed on, and wait for a slot. */
   readonly #parked = new Set<number>()
   readonly #unwatch: () => void
-  /** Jobs a second; 0 in a pause. */
+  /** Jobs per second, or 0 while paused. */
   #perSecond: number
-  /** How many jobs in a row needed no start, such as delayed ones. As many more are pulled, to get past them. */
+  /** Consecutive jobs that needed no permit, such as delayed ones. That many extra jobs are pulled to get past them. */
   #skipped = 0
-  /** Resolves when no request is open that was sent under a looser rule. */
+  /** Resolves once no pull request sent under a looser rule is still in flight. */
   #recalled: Promise<void> = Promise.resolve()
   #wake: (() => void) | undefined
   #isServing = false
@@ -96,7 +96,7 @@ export class StreamConsumer {
     if (this.#perSecond !== Infinity) this.#puller.look()
   }
 
-  /** Further jobs would all begin at once when there are slots again, so a limited consumer pulls none. */
+  /** A rate-limited consumer stops pulling while a job is parked, or the jobs would burst when slots free up. */
   parked(id: number): void {
     this.#parked.add(id)
   }
@@ -155,7 +155,7 @@ export class StreamConsumer {
     if (this.#perSecond !== before) this.#wake?.()
   }
 
-  /** Most jobs that wait for their starts here. */
+  /** The maximum number of jobs that can wait for a permit in this consumer. */
   #window(): number {
     return Math.ceil((this.#perSecond * slackMs) / 1_000)
   }
@@ -196,7 +196,7 @@ export class StreamConsumer {
     const dueAt = this.#pace.dueAt(lastStart, perSecond, now)
     const [first] = this.#line.values()
     if (first === undefined) return
-    // a job that has waited for longer asks earlier, so that no process loses every race for a start
+    // A job that has waited longer asks earlier, so that no process loses every race for a permit.
     const earlyMs = Math.min((performance.now() - first.since) / 10, aheadMs / 2)
     if (dueAt - earlyMs > now) return this.#sleep(Math.min((dueAt - earlyMs - now) / 1.1 + 1, aheadMs))
     const startAt = Math.max(now, dueAt)
