@@ -3,7 +3,7 @@ import { SendBuffer } from '../common/send-buffer.js'
 import type { StallWatch } from '../common/time/stall-watch.js'
 import { TelepathineError } from '../common/errors.js'
 
-/** Largest queue with the batch in transit, in bytes. */
+/** Maximum queue size in bytes, including the batch in transit. */
 const queueBytesMax = 80 << 20
 /** Largest batch, in bytes. A larger event is sent alone. */
 const batchBytesMax = 1 << 20

@@ -44,7 +44,7 @@ export interface MeshHandlers {
   invoked(peer: Peer | undefined, request: readonly unknown[]): Promise<unknown>
   /** Events for a peer may be lost. */
   lost(peer: Peer, error: UndeliveredError): void
-  /** The peer of the cluster stops, or has stopped. Resolves when the servent has closed. */
+  /** Called when the underlying peer is stopping or has stopped. Resolves when the servent has closed. */
   stopped(): Promise<void> | undefined
 }
 
@@ -114,7 +114,7 @@ export class ServentMesh {
     return this.#isStopped
   }
 
-  /** Starts the peer and discovers the others, also those behind `seeds`. Rejects if the peer cannot bind. */
+  /** Starts the peer and discovers the others, including those reached through `seeds`. Rejects if it can't bind. */
   async start(seeds: ReadonlySet<string>): Promise<void> {
     const { telepathine } = this
     if (this.#isStopped) return
@@ -208,7 +208,7 @@ export class ServentMesh {
     return this.stalls.recovery()?.then(() => new Promise((resolve) => this.#port.clock.soon(resolve)))
   }
 
-  /** Delivers the waiting events, and leaves the other servents. The peer of the cluster keeps running. */
+  /** Flushes pending events and disconnects from the other servents. The underlying peer keeps running. */
   stop(): Promise<void> {
     return this.#ownStop.stop(undefined, 0)
   }
@@ -298,7 +298,7 @@ export class ServentMesh {
     this.#handlers.gone(peer)
   }
 
-  /** Calls `use` with the peer of this name and id: at once, or at its discovery. */
+  /** Calls `use` with the peer that has this name and ID, either immediately or once it is discovered. */
   #withPeer(name: string, id: unknown, use: (peer: Peer) => void): void | Promise<void> {
     const known = this.#peers.get(name)
     if (known?.id === id && known !== undefined) return use(known)
@@ -378,8 +378,8 @@ function undeliveredError(thrown: unknown, peer: string, events: readonly Uint8A
 }
 
 /**
- * Rethrows an exception of user code as a plain error, which the caller receives as the answer. The dispatcher would
- * take a TelepathineError for a refusal of its own, and might retry the call.
+ * Rethrows an exception from user code as a plain error, which the caller receives as the response. The dispatcher
+ * would mistake a TelepathineError for one of its own rejections, and might retry the call.
  */
 function rethrow(thrown: unknown): never {
   if (!(thrown instanceof TelepathineError)) throw thrown

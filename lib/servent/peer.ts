@@ -1,4 +1,4 @@
-/** Another servent, and the reply to its invocation of a method. Each of the two leads to the other. */
+/** Defines `Peer`, a remote servent, and `Reply`, the response to its method invocation. They reference each other. */
 import { EventEmitter } from 'node:events'
 import { methodCodes, Methods, type MethodTable } from './methods.js'
 import { snapshot } from './snapshot.js'

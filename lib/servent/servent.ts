@@ -276,7 +276,7 @@ export class Servent extends EventEmitter {
   #createTelepathine(port: number | string, host: string | undefined): Telepathine {
     const options = host === undefined ? this.#options : { ...this.#options, address: host }
     const telepathine = new Telepathine(port, [...this.#seeds], options)
-    // Errors before that reject ready().
+    // Until the servent is listening, errors reject ready() instead.
     telepathine.on('error', (error) => this.#isListening && this.#report(error))
     return telepathine
   }
@@ -319,7 +319,7 @@ export class Servent extends EventEmitter {
     this.#emit('close')
   }
 
-  /** Whether jobs wait. The join of a given peer holds them back only until the first servent is discovered. */
+  /** Whether jobs must wait. A user-supplied peer's join delays them only until the first servent is discovered. */
   get #isJoining(): boolean {
     const mesh = this.#mesh
     if (this.#starting !== undefined) return true

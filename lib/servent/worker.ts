@@ -123,7 +123,7 @@ function isAnswer(work: (...params: never[]) => unknown, count: number, result: 
   return isAwaited || hasExactLength(work)
 }
 
-/** Whether a function's `length` counts all that it can receive. Defaults, a rest and `arguments` are not counted. */
+/** Whether a function's `length` covers all its inputs. `length` ignores defaults, rest parameters and `arguments`. */
 function hasExactLength(work: (...params: never[]) => unknown): boolean {
   const source = Function.prototype.toString.call(work)
   const [head = ''] = source.split(/\)|=>/, 1)

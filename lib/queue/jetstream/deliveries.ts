@@ -47,7 +47,7 @@ interface StreamDelivery extends Delivery {
   /** When it arrived here, by `performance.now()`. */
   readonly receivedAt: number
   consumer: StreamConsumer
-  /** `examined` until it asks the rules, `passing` until the dispatcher has it. */
+  /** `examined` until the rules are checked, then `passing` until it is handed to the dispatcher. */
   stage: 'examined' | 'passing' | 'delivered'
   /** Whether it is being returned to the queue, so that it can no longer begin. */
   isReturning: boolean
@@ -55,7 +55,7 @@ interface StreamDelivery extends Delivery {
   isDoubtful: boolean
   isPaced: boolean
   isCancelled: boolean
-  /** What was found of its predecessors before it was passed on. */
+  /** The result of checking its predecessors before it was handed to the dispatcher. */
   readiness: Readiness | undefined
   /** Whether the stored hops include this delivery. */
   isParked: boolean
@@ -105,7 +105,7 @@ export class StreamDeliveries {
     const name = await this.#deps.streams.consumer(service)
     const where = `${this.#messages.stream('jobs')}.${name}`
     const rules = await this.#deps.rules.current()
-    // what a stopped consumer still holds leaves less room for this one
+    // Jobs still held by a stopped consumer count against this one's concurrency.
     const running = [...this.#held.values()].filter(
       (held) => held.service === service && held.stage === 'delivered' && held.consumer.isStopped,
     )
@@ -189,11 +189,11 @@ export class StreamDeliveries {
     this.#settle(delivery)
   }
 
-  /** The connection is lost, and the server may give what this process holds to others. */
+  /** Called when the connection is lost. The server may redeliver this process's jobs to other processes. */
   disconnected(): void {
     // jobs that arrive before the server says where it started have to wait for that
     this.doubtfulJobs.disconnected()
-    // the dispatcher does not know of these, so it would not say that it holds them
+    // The dispatcher doesn't know about undelivered jobs, so it wouldn't report holding them.
     for (const delivery of this.#held.values()) delivery.isDoubtful ||= delivery.stage !== 'delivered'
   }
 
@@ -214,7 +214,7 @@ export class StreamDeliveries {
 
   // ---- one delivery
 
-  /** Holds a job, and examines it until the server answers. Never rejects. */
+  /** Holds a job and examines it, retrying until the server responds. Never rejects. */
   async #received(
     message: Msg,
     service: string,
@@ -265,7 +265,7 @@ export class StreamDeliveries {
   async #examine(delivery: StreamDelivery, headers: JobHeaders, deliver: (delivery: Delivery) => void): Promise<void> {
     const { id, token, service, bytes, sequence, consumer } = delivery
     delivery.isDoubtful ||= sequence <= (await this.doubtfulJobs.upTo)
-    // not again after an error: by then the stored hops may include this delivery
+    // Don't reread the hops on a retry, because by then they may include this delivery.
     if (delivery.isDoubtful && delivery.hopsStored === undefined) await this.#readHops(delivery)
     const dueAt = Number(headers.Due ?? 0)
     if (dueAt > Date.now()) return this.requeue(delivery, dueAt - Date.now(), 'uncounted')
@@ -286,7 +286,7 @@ export class StreamDeliveries {
     deliver({ id, token, service, bytes, attempt, isDoubtful: delivery.isDoubtful, isPaced: delivery.isPaced })
   }
 
-  /** Returns a job that has to wait for its predecessors. Resolves to whether it has. */
+  /** Requeues a job if it must wait for its predecessors. Resolves to whether it was requeued. */
   async #isWaiting(delivery: StreamDelivery, expiresAt: number): Promise<boolean> {
     const { readiness, wasWaiting } = await this.#deps.waits.check(delivery)
     const hops = delivery.hops
@@ -302,7 +302,7 @@ export class StreamDeliveries {
     return false
   }
 
-  /** Waits until the rules let a job begin, and returns it if they do not. Resolves to whether it may begin. */
+  /** Waits until the rules allow a job to start, or requeues it if they don't. Resolves to whether it may start. */
   async #pass(delivery: StreamDelivery): Promise<boolean> {
     const park = (): void =>
       void this.#storeHops(delivery, { isParked: true }).catch((error: unknown) => log('%O', error))
@@ -380,8 +380,8 @@ export class StreamDeliveries {
   }
 
   /**
-   * Whether a doubtful job has an outcome already, or is outdated. A second outcome must not be stored: beside a dead
-   * letter it would still be there when that is revived, and the job would be taken for done.
+   * Whether a doubtful job already has an outcome, or is stale. A second outcome must not be stored: if stored
+   * alongside a dead letter, it would remain after the job is revived, and the job would be treated as done.
    */
   async #isSettled(delivery: StreamDelivery): Promise<boolean> {
     if (delivery.isCancelled || !delivery.isDoubtful) return delivery.isCancelled
@@ -408,7 +408,7 @@ export class StreamDeliveries {
     const store = (): Promise<number> => this.#messages.publish(['hops', String(sequence)], bytes)
     const stored = hopsStored === undefined ? store() : hopsStored.then(store)
     delivery.hopsStored = stored.catch(() => undefined)
-    // after an error it may be either
+    // If the write fails, the stored state is unknown, so assume that the job is parked.
     delivery.isParked = true
     await stored
     delivery.isParked = isParked
@@ -440,7 +440,7 @@ function jobHeadersOf(headers: MsgHdrs | undefined): JobHeaders {
   return found
 }
 
-/** The delay until a waiting job is looked at again, after a look that began at `since`. */
+/** The delay before a waiting job is rechecked, after a check that started at `since`. */
 function nextLookMs({ consumer, storedAt }: StreamDelivery, since: number): number {
   return Math.max(recheckMs(Date.now() - storedAt), consumer.rechecks.book(since, performance.now()))
 }

@@ -11,14 +11,14 @@ import { encodeName, type Streams } from './streams.js'
 const log = createDebug('telepathine:queue')
 
 const version = 1
-/** A lock passes on if its holder has not renewed it for this long. */
+/** Another process can acquire a lock if its holder hasn't renewed it for this long. */
 const leaseMs = 10_000
 /** The holder gives up before that, so that its function has some time to end. */
 const holdMs = 8_000
 const renewMs = 2_500
-/** Pause before a request that the server did not answer is repeated. */
+/** Delay before retrying a request that got no response. */
 const againMs = 250
-/** Longest time until a waiting request looks again, in case it has missed a change. */
+/** Maximum polling interval for a waiting request, in case it misses a change notification. */
 const lookMs = 5_000
 /** How long a reading of the server's clock is used. */
 const serverTimeMs = 1_000
@@ -37,29 +37,29 @@ interface LockRecord {
 interface SeenRecord {
   /** Sequence number of the message; 0 without a message. */
   readonly seq: number
-  /** That of the last message of the lock, which may not count. */
+  /** Sequence number of the lock's last message, even if that message isn't valid. */
   readonly last: number
   readonly record: LockRecord | undefined
   /** When this process first saw it, on its monotonic clock. */
   readonly seenAt: number
-  /** The same clock when it was stored, as far as the server's clock shows that. Never too early by that clock. */
+  /** When it was stored, converted from server time to the monotonic clock. Never too early by the server's clock. */
   readonly storedAt: number
 }
 
 /**
- * Locks as the last messages of subjects. A message counts only if it follows the one that its process has seen, so of
- * several processes that want a lock, one gets it.
+ * Stores each lock as the last message on a subject. A message is valid only if it directly follows the last one its
+ * process saw, so when several processes compete for a lock, one wins.
  *
- * The holder replaces its message every `renewMs`. Others take the lock when that message is `leaseMs` old: by the
- * server's clock, or because they have seen it for so long. The holder counts from when it sent the message, which was
- * earlier, so it gives up first. No clock is compared with another. As the server's clock may have jumped, a holder
- * that still answers keeps its lock against that clock.
+ * The holder replaces its message every `renewMs`. Others can take over when that message is `leaseMs` old, measured by
+ * the server's clock or from when they first saw it. The holder measures from when it sent the message, which was
+ * earlier, so it gives up first. No clock is compared with another. Because the server's clock may have jumped, that
+ * clock alone can't expire the lock of a holder that still responds.
  */
 export class StreamLocks {
   readonly #nc: NatsConnection
   readonly #messages: Messages
   readonly #streams: Streams
-  /** Resolves when all earlier requests of this process for a lock have ended: one at a time asks the server. */
+  /** Resolves when all earlier local requests for a lock have finished, so only one at a time contacts the server. */
   readonly #lines = new Map<string, Promise<unknown>>()
   /** The server's clock minus this process's monotonic one, and when that was read. */
   #serverTime = { offsetMs: 0, readAt: -Infinity }
@@ -116,7 +116,7 @@ export class StreamLocks {
         } else if (signal.aborted) {
           return undefined
         } else if (changes === undefined) {
-          // the lock may have changed just before: looks again first
+          // The lock may have changed just before subscribing, so check it again before waiting.
           changes = this.#nc.subscribe(this.#messages.subject('locked', encodeName(name)), { callback })
         } else if (!hasChanged) {
           const change = deferred()
@@ -158,7 +158,7 @@ export class StreamLocks {
     }
   }
 
-  /** Whether the holder still takes the lock for its own. Silence proves nothing, and holders of 1.1.0 never answer. */
+  /** Whether the holder still believes it has the lock. A timeout proves nothing, and 1.1.0 holders never respond. */
   #answers({ record }: SeenRecord): Promise<boolean> {
     const subject = this.#messages.subject('holder', record?.holder ?? '')
     return this.#nc.request(subject, '', { timeout: answerMs }).then(
@@ -168,7 +168,7 @@ export class StreamLocks {
   }
 }
 
-/** How long the lock stays with another request unless that renews it. @param since when its lease began */
+/** Time until another request's lease expires, unless it is renewed. @param since when the lease started */
 function freeIn({ record }: SeenRecord, holder: string, since: number): number {
   // an earlier try of this request may have been stored late
   if (record === undefined || record.holder === '' || record.holder === holder) return 0
@@ -191,7 +191,7 @@ class HeldLock implements EngineLock {
   /** Reports the lock as lost. */
   #end: NodeJS.Timeout
   #renewal: NodeJS.Timeout
-  /** The request under way. */
+  /** The in-flight renewal. */
   #renewing: Promise<void> = Promise.resolve()
   #isEnded = false
 
@@ -244,7 +244,7 @@ class HeldLock implements EngineLock {
         if (seq !== undefined) return
       } while (await this.#isMine())
     } catch (error) {
-      // it passes on after its lease
+      // The lock is freed anyway when its lease expires.
       log('%s: %O', this.#deps.subject, error)
     }
   }
@@ -253,7 +253,7 @@ class HeldLock implements EngineLock {
     return performance.now() >= sentAt + holdMs
   }
 
-  /** @param sentAt when the last message was sent that the server has stored */
+  /** @param sentAt the send time of the last message that the server stored */
   #endAt(sentAt: number): NodeJS.Timeout {
     return setTimeout(() => this.#lose('JetStream did not answer in time'), sentAt + holdMs - performance.now())
   }
@@ -284,7 +284,7 @@ class HeldLock implements EngineLock {
     if (!this.#isEnded) this.#renewal = this.#renewIn(nextMs)
   }
 
-  /** Whether this request still holds the lock, although its last message did not count or the answer was lost. */
+  /** Whether this request still holds the lock, even though its last message was invalid or the response was lost. */
   async #isMine(): Promise<boolean> {
     const { data, last } = await this.#messages.current('locks', this.#deps.subject)
     if (data === undefined || decodeRecord(data).holder !== this.#deps.holder) return false

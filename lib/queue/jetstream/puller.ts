@@ -7,14 +7,14 @@ import { createDebug } from '../../common/debug.js'
 
 const log = createDebug('telepathine:queue')
 
-/** How late the server may report the end of a request, as a part of the request's duration. */
+/** How late the server may report the end of a request, as a fraction of the request's duration. */
 const slack = 0.15
 /** How long an inbox waits for the server to confirm that it is closed. Later messages to it are lost. */
 const closeMs = 1_000
 /** Heartbeats of the server during one request, and how many may be missing before the request is repeated. */
 const heartbeats = 8
 const missedMax = 2.5
-/** Pause before a refused request is repeated. */
+/** Delay before retrying a rejected request. */
 const againMs = 100
 /** In the report of an ended request: how many of its messages were not sent. */
 const leftHeader = 'Nats-Pending-Messages'
@@ -37,7 +37,7 @@ export interface PullerDeps {
   readonly receive: (message: Msg) => void
   /** Creates the consumer if it is missing. */
   readonly restore: () => Promise<unknown>
-  /** Most messages that may be requested now, whatever the free slots. */
+  /** Maximum number of messages that may be requested now, regardless of free slots. */
   readonly room?: () => number
 }
 
@@ -85,12 +85,12 @@ export class Puller {
     this.#requestSoon()
   }
 
-  /** There may be more room. */
+  /** Called when `room` may have increased. */
   look(): void {
     this.#requestSoon()
   }
 
-  /** There is less room: ends the open requests, and sends new ones after `between`. */
+  /** Called when `room` has decreased. Cancels the open requests, and sends new ones after `between`. */
   async recall(between: () => Promise<void>): Promise<void> {
     this.#recalls++
     await this.#close(this.#inboxes)

@@ -23,11 +23,11 @@ export interface StreamWaitsDeps {
  *
  * ```
  * <name>.after.<predecessor>.<waiter>   a predecessor that is not known to be done
- * <name>.after.failed.<waiter>          the token of a predecessor that has failed for good
+ * <name>.after.failed.<waiter>          the token of a predecessor that has failed permanently
  * ```
  *
- * A failure is stored first, and then passed on by the links. A waiter is linked first, and then looks for outcomes. So
- * one of the two sees the other. A success is not passed on, as that would cost a request for every job.
+ * A failure is stored first and then propagated along the links, while a waiter is linked first and then checks for
+ * outcomes, so one always sees the other. Successes aren't propagated, because that would cost a request for every job.
  */
 export class StreamWaits {
   readonly #deps: StreamWaitsDeps
@@ -69,7 +69,7 @@ export class StreamWaits {
   }
 
   /**
-   * If a job has failed for good, records the failure for the jobs that wait for it, and removes the job's own links.
+   * If a job has failed permanently, records the failure for its waiters and removes the job's own links.
    */
   async passFailure(job: Waiter): Promise<void> {
     const { messages } = this.#deps
@@ -127,7 +127,7 @@ export class StreamWaits {
     return outcome && (isSuccess(outcome.data) ? 'done' : 'failed')
   }
 
-  /** The last but one words of a waiter's subjects. */
+  /** Returns the second-to-last segment of each of a waiter's subjects: a predecessor's token, or `failed`. */
   async #links(id: string): Promise<string[]> {
     const { messages } = this.#deps
     const subjects = await messages.subjects('after', messages.subject('after', '*', id))

@@ -9,7 +9,7 @@ import { EmbeddedJobStore } from '../embedded/job-store.js'
 import type { Faults } from './faults.js'
 import { MemoryTable } from './table.js'
 
-/** What the processes of a queue in memory share. */
+/** The state shared by all processes that use an in-memory queue. */
 export class MemoryStore {
   readonly table = new MemoryTable()
   readonly connections = new Set<MemoryConnection>()
@@ -35,10 +35,10 @@ export interface ConnectionDeps {
   readonly faults: () => Faults
 }
 
-/** What a crashed process waits for. Each wait gets its own, so that nothing keeps its callbacks. */
+/** Blocks a crashed process forever. Each call creates a new promise, so that its callbacks can be collected. */
 const never = (): Promise<never> => new Promise(() => undefined)
 
-/** The way of one process to a queue in memory, with its latency and failures. */
+/** One process's connection to an in-memory queue, with simulated latency and failures. */
 export class MemoryConnection implements EmbeddedHost {
   readonly table: MemoryTable
   readonly process: string
@@ -62,14 +62,14 @@ export class MemoryConnection implements EmbeddedHost {
     store.connections.add(this)
   }
 
-  /** The process is killed: it gets no more answers, and the others take back what it held. */
+  /** Simulates a crash: the process gets no more responses, and the others reclaim what it held. */
   crash(): void {
     this.#isCrashed = true
     void this.close()
   }
 
   soon(run: () => void): void {
-    // virtual time stands still between two runs, and a test may await a call then
+    // Virtual time doesn't advance between simulation runs, and a test may await a call at that point.
     if (this.clock.simulated === undefined) setImmediate(run)
     else queueMicrotask(run)
   }
@@ -101,7 +101,7 @@ export class MemoryConnection implements EmbeddedHost {
     }
   }
 
-  /** Takes the time of one way. */
+  /** Simulates one-way latency. */
   async #travel(): Promise<void> {
     const { faults, random } = this.#deps
     const [shortest, longest] = faults().latencyMs
@@ -122,7 +122,7 @@ export class MemoryConnection implements EmbeddedHost {
   #withFaults(engine: EmbeddedEngine): Engine {
     const { clock, random, faults } = this.#deps
     type Call<A extends unknown[], R> = (...args: A) => Promise<R>
-    /** Wraps a call that begins something which only its result can end. It fails only before its effect. */
+    /** Wraps a call that acquires a resource that only its result can release. It fails only before taking effect. */
     const begins =
       <A extends unknown[], R>(call: Call<A, R>): Call<A, R> =>
       async (...args) => {

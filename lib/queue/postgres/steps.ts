@@ -8,12 +8,12 @@ import { eventsOf, type StepArguments, type StepEvents } from './wire.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Interval of the looks. */
+/** Interval between looks (reconciliation steps); see {@link Steps}. */
 export const lookMs = 1_000
-/** Pause after a failed step, unless a call comes. */
+/** Retry delay after a failed step, unless a call triggers a step sooner. */
 const againMs = 250
 
-/** A part of the engine that works by steps. It receives the end of each step. */
+/** A component of the engine that does its work in steps. It receives the result of each step. */
 export interface StepPart {
   /** Adds its work to a step. Returns the function that receives the step's events. */
   contribute(args: StepArguments, isLook: boolean): (events: StepEvents) => void

@@ -9,13 +9,13 @@ import type { Semaphore } from '../../common/async/semaphore.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Most operations, and most bytes, that share one commit. A larger batch would block the event loop. */
+/** Maximum operations and bytes per commit. A larger batch would block the event loop. */
 const sharedMax = 1_000
 const sharedBytesMax = 4 << 20
 const conflictsMax = 1_000
 /** A round that has conflicted for this long claims its key. Otherwise a process nearer the server would always win. */
 const claimAfterMs = 50
-/** Most tries to release a claim. Only an older claim makes a try fail. */
+/** Maximum attempts to release a claim. An attempt fails only because of an older claim. */
 const releasesMax = 10
 
 /** `get` resolves to the value, `delete` to whether there was one, and `update` to the second result of `apply`. */
@@ -54,9 +54,9 @@ interface Draft {
 }
 
 /**
- * The operations of this process on one key. They go in rounds: a round applies the waiting operations to the value in
- * their order, and stores only the last result. All of them take effect at the moment of that write, or of the read if
- * nothing changes. So an operation never joins a round that has begun: it could get a value from before its call.
+ * Queues this process's operations on one key and runs them in rounds. A round applies the waiting operations in order
+ * and stores only the final value. They all take effect at the time of that write, or of the read if nothing changes.
+ * An operation therefore never joins a round in progress, where it could see a value from before it was called.
  */
 export class KeyLine {
   /** The promise of the latest operation. */
@@ -145,8 +145,7 @@ export class KeyLine {
         if (hasClaimed) await this.#release(beganAt, found)
         return this.#settle(outcomes)
       }
-      // A conflict returns the value as read from now on, so the operations that have arrived so far may join the
-      // retry.
+      // A conflict returns a value read after this point, so all operations queued so far can join the retry.
       this.#count = this.#waiting.length
       const claim = conflicts > 0 && clock.wall() - beganAt >= claimAfterMs ? beganAt : undefined
       const result = await this.#change({ value, revision: found?.revision ?? 0, claim })
@@ -164,8 +163,8 @@ export class KeyLine {
   }
 
   /**
-   * Ends this round's claim, for which other processes would wait until it lapses. Only a change of a live value ends
-   * a claim, so the value is stored again as it is.
+   * Releases this round's claim, so that other processes don't have to wait for it to expire. Only a write to a live
+   * value releases a claim, so the value is rewritten unchanged.
    */
   async #release(claim: number, known?: Item): Promise<void> {
     try {
@@ -177,7 +176,7 @@ export class KeyLine {
         found = result.found
       }
     } catch (error) {
-      // The operations have had their effect, and the claim lapses by itself.
+      // The operations have already taken effect, and the claim expires automatically.
       log('%O', error)
     }
   }

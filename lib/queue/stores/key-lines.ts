@@ -7,19 +7,19 @@ import { KeyLine, type Operation, type StoreDeps } from './key-line.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 
 /**
- * The rounds that one store has at the engine, and their bytes. Without a limit, a burst would be one long commit, or
- * one long message to the engine's thread, and hold up jobs, locks and other stores.
+ * Limits the number and total size of each store's in-flight rounds. Otherwise a burst would become one long commit, or
+ * one large message to the engine's thread, and delay jobs, locks and other stores.
  */
 const roundLimits = { holdersMax: 1_000, weightMax: 4 << 20 }
 
-/** How long operations have to end when the queue is closed. */
+/** How long to wait for pending operations when the queue is closed. */
 const endMs = 5_000
 
 interface BusyStore extends StoreDeps {
   readonly lines: Map<string, KeyLine>
 }
 
-/** The operations that this process has under way in the stores of a queue. */
+/** Tracks this process's in-flight operations on a queue's stores. */
 export class KeyLines {
   readonly engine: Capabilities
   readonly clock: Clock
@@ -63,7 +63,7 @@ export class KeyLines {
     await Promise.allSettled(Array.from(this.#stores.get(store)?.lines.values() ?? [], ({ last }) => last))
   }
 
-  /** Resolves when the present operations have ended, at most five seconds later. */
+  /** Resolves when the currently pending operations have finished, or after five seconds. */
   async end(): Promise<void> {
     const ends = [...this.#tracked, ...Array.from(this.#stores.keys(), (store) => this.settled(store))]
     await settledWithin(keepingAlive(this.clock), endMs, ends)

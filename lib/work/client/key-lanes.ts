@@ -63,22 +63,22 @@ export class KeyLanes {
 export class KeyLane implements Lane {
   readonly #deps: LaneDeps
   readonly #onEmpty: () => void
-  /** Unsettled calls, in the order of their places. */
+  /** Unsettled calls, ordered by `place`. */
   readonly #calls = new Set<OutgoingCall>()
   #lastPlace = 0
-  /** The last place of a call whose attempt is over, and may have been executed. */
+  /** The highest `place` of any call whose attempt has finished and may have been executed. */
   #executedPlace = 0
   #lastSent: OutgoingCall | undefined
   /** A call whose input is still on its way in pieces. The worker would admit a later, small one first. */
   #uploading: OutgoingCall | undefined
   /** Cancels the wait for the next round; undefined while none is due. */
   #cancelWait: (() => void) | undefined
-  /** Calls sent since the last round began, and how many of them came back. */
+  /** Calls sent since the last round started, and how many of them were requeued. */
   #sent = 0
   #returned = 0
-  /** Most calls of a round. */
+  /** Maximum number of calls per round. */
   #window = Infinity
-  /** Rounds in a row in which all calls came back. */
+  /** Consecutive rounds in which every call was requeued. */
   #failedRounds = 0
   #pauseMs = 0
 
@@ -186,7 +186,7 @@ export class KeyLane implements Lane {
       if (!call.isHeld) continue
       if (this.#sent >= this.#window || this.#uploading !== undefined) break
       const endpoint = this.#deps.chooser.choose(call)
-      // the caller of an idempotent call has allowed its repetition after a loss
+      // By marking a call idempotent, the caller has allowed a retry after a lost attempt.
       const isOvertaken = call.place < admittedPlace && call.losses === 0 && endpoint?.peer === call.endpoint?.peer
       if (endpoint === undefined || isOvertaken) {
         this.#deps.giveUp(call)
@@ -201,7 +201,7 @@ export class KeyLane implements Lane {
     if (this.#sent > 0 && this.#calls.size > 0) this.#continueSoon()
   }
 
-  /** A round has as many calls as the worker admitted of the last one, or twice as many if it admitted all. */
+  /** Sets the window to the number of calls admitted in the last round, or doubles it if all were admitted. */
   #adaptWindow(): void {
     const admitted = this.#sent - this.#returned
     this.#window = this.#returned > 0 ? Math.max(1, admitted) : this.#window * 2

@@ -8,7 +8,7 @@ import type { JobStore } from './job-store.js'
 import type { Settlement } from './settlement.js'
 import type { Holders } from './holders.js'
 
-/** Pause before the peers are asked again whether a cancelled job's handler runs, doubled up to the second. */
+/** Initial and maximum backoff for polling the peers about whether a cancelled job's handler is still running. */
 const askAgainMs = 10
 const askAgainMsMax = 1_000
 const discardedMessage = 'the job was discarded'
@@ -23,7 +23,7 @@ export interface CancellationsDeps {
 
 /** Cancels and discards jobs. A cancellation is reported only when its outcome is stored, so no crash can undo it. */
 export class Cancellations {
-  /** Ends the engine's reports of cancelled jobs. */
+  /** Unsubscribes from the engine's cancellation notifications. */
   readonly end: () => void
   readonly #deps: CancellationsDeps
 
@@ -84,7 +84,7 @@ export class Cancellations {
     return true
   }
 
-  /** Resolves to the number of tokens that were those of dead letters. */
+  /** Resolves to the number of dead letters discarded. */
   async discardMany(tokens: readonly string[]): Promise<number> {
     const { engine } = this.#deps.store
     if (tokens.length > 0 && engine.discardMany) return engine.discardMany(tokens, this.#aborted(discardedMessage))

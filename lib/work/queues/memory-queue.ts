@@ -11,7 +11,7 @@ export function openMemory({ keepMs }: EngineSettings): MemoryQueue {
   return new MemoryQueue(new MemoryStore(keepMs))
 }
 
-/** What a queue in memory is made of. */
+/** The dependencies of an in-memory queue. */
 interface MemoryDeps {
   readonly store: MemoryStore
   readonly clock: FollowingClock
@@ -84,7 +84,7 @@ export class MemoryQueue extends Queue {
     if (parent !== undefined) return parent.forPeer(peer)
     const known = this.#children.get(peer)
     if (known !== undefined && !known.#isClosed) return known
-    // by the system's time, this process would take the outcomes of a simulation for expired
+    // On the system clock, outcomes stored in simulated time would appear to have expired.
     clock.followed = peer.clock.simulated?.outside ?? peer.clock
     const child = new MemoryQueue(store, this, peer)
     this.#children.set(peer, child)

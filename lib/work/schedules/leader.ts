@@ -14,7 +14,7 @@ const log = createDebug('telepathine:work')
 /** Pause after a leader's function has ended or the engine has failed, so that another peer gets its turn. */
 const againMs = 1_000
 
-/** The functions that this peer runs when it leads. It stands for leader whenever it runs. */
+/** The functions that this peer runs as leader. It campaigns for leadership whenever it is running. */
 export class Leaders {
   readonly #port: PeerPort
   readonly #queue: Queue
@@ -64,7 +64,7 @@ interface LeaderDeps {
   readonly failed: (thrown: unknown) => void
 }
 
-/** Runs a function while this peer leads, which one peer of the cluster does at a time. */
+/** Runs a function while this peer is the leader. Each name has one leader in the cluster at a time. */
 class Leader {
   readonly #deps: LeaderDeps
   /** Ends the current campaign; undefined between two. */

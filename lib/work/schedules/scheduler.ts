@@ -18,12 +18,12 @@ import { need } from '../../queue/capabilities.js'
 
 const log = createDebug('telepathine:work')
 
-/** Most schedules that are handled at a time. They share their writes to disk. */
+/** Maximum number of schedules processed concurrently. Their disk writes are batched. */
 const schedulesPerTurn = 250
 
 /** Longest time until this peer notices a schedule that another one has defined. */
 const lookMs = 5_000
-/** Peers look at different moments, so that mostly one of them issues a job. */
+/** Jitter that staggers the peers' checks, so that usually only one of them issues a job. */
 const spreadMs = 50
 /** Pause before a schedule is tried again after an error. */
 const againMs = 1_000
@@ -186,10 +186,10 @@ export class Scheduler {
   }
 
   /**
-   * Changes a schedule until no other peer does so at the same time.
+   * Updates a schedule, retrying if another peer changes it concurrently.
    *
    * @param change returns undefined to leave it as it is
-   * @returns whether there was one
+   * @returns whether the schedule already existed
    */
   async #change(
     id: string,
@@ -206,7 +206,7 @@ export class Scheduler {
       const stored = this.#store.known.get(id)
       if (stored !== undefined) {
         if (this.#own.has(id)) this.#own.set(id, stored)
-        // a time that has passed is decided at once
+        // A scheduled time in the past is handled immediately.
         const next = stored.timetable.next(Math.min(stored.lastMs, moment.nowMs)) ?? Infinity
         this.#wakeIn(next - this.#deps.port.clock.wall())
       }
@@ -216,7 +216,7 @@ export class Scheduler {
 
   // ---- rounds
 
-  /** Has a round begin after this time at the latest. */
+  /** Schedules a round to start within `ms`, plus jitter. */
   #wakeIn(ms: number): void {
     const { clock, random } = this.#deps.port
     const waitMs = Math.max(0, Math.min(ms, lookMs))
@@ -252,7 +252,7 @@ export class Scheduler {
     this.#wakeIn(Math.min(beganAt + nextMs - nowMs, this.#updateAt) - clock.now())
   }
 
-  /** Issues what is due of one schedule. Resolves to the time at which more may be due. Never rejects. */
+  /** Issues a schedule's due jobs. Resolves to the time at which more may be due. Never rejects. */
   async #issue(id: string): Promise<number> {
     try {
       const schedule = this.#isRunning ? await this.#store.read(id) : undefined
@@ -280,7 +280,7 @@ export class Scheduler {
     this.#ownIdentity = await identity.update(found)
   }
 
-  /** @param stored the ids in a list of records that still had the identity, so that missing ones were removed */
+  /** @param stored IDs from a listing in which the queue's identity was intact, so any missing ID was unscheduled */
   #followOwn(ids: Iterable<string>, stored: ReadonlySet<string>): void {
     for (const id of ids) {
       if (!this.#own.has(id)) continue
@@ -310,7 +310,7 @@ export class Scheduler {
 
 type Settings = ReturnType<typeof scheduleSettings>
 
-/** Where a new definition begins: now, or before its last time if that has passed, so that `missed` decides once. */
+/** A new definition starts now, or just before its final time if that has passed, so that `missed` applies once. */
 function firstProgress(known: Schedule | undefined, when: When, timetable: Timetable, nowMs: number): Progress {
   if (known !== undefined && textOf(known.parts.when) === textOf(when)) return passedOver(known, nowMs)
   const last = timetable.next(nowMs) === undefined ? timetable.previous(nowMs + 1) : undefined

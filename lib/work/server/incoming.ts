@@ -13,7 +13,7 @@ import type { ServeTrace } from '../tracing.js'
 import type { Call } from '../types.js'
 import type { Numbered } from '../wire/serials.js'
 
-/** Bytes of chunks that may be on their way to a caller or unread there. Each chunk costs its overhead as well. */
+/** Flow control window: bytes of chunks that may be in flight or unread by the caller, including per-chunk overhead. */
 export const creditBytes = 256 * 1024
 const chunkOverheadBytes = 512
 /** Bytes of chunks that may wait here for a slow caller. */
@@ -44,7 +44,7 @@ export interface IncomingDeps {
   unread(call: IncomingCall): void
   /** Resolves in a later turn of the event loop. */
   nextTurn(): Promise<void>
-  /** Lets values leave and cancellations arrive, if handlers have blocked the event loop. */
+  /** Yields if handlers have blocked the event loop, so that values can be sent and cancellations received. */
   pause(): Promise<void> | undefined
 }
 
@@ -84,7 +84,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   heldBytes = 0
   /** `starting`: has a slot. `joined`: gets the result of another call with the same idempotency key. */
   state: 'arriving' | 'waiting' | 'starting' | 'running' | 'joined' | 'done' = 'arriving'
-  /** Holds the handler of a push back until its accept has left. */
+  /** Delays a push's handler until its accept message has been sent. */
   gate: Gate | undefined
   /** Whether the caller waits for messages about this call. */
   isAwaited = true
@@ -94,7 +94,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   hasBegun = false
   hasSource = false
   isFinished = false
-  /** The number of values sent to the caller. For a call that is no stream, the number of values emitted. */
+  /** The number of values sent to the caller or, for a non-streaming call, the number emitted. */
   chunks = 0
   /** When the handler began, on the peer's clock, and how long it ran. */
   beganAt = 0
@@ -179,7 +179,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     })
   }
 
-  /** Ends each wait of `emit`, as no further chunk goes to the caller. */
+  /** Unblocks all pending `emit` calls, because no more chunks will be sent to the caller. */
   discardChunks(): void {
     this.#sending?.sent()
     for (const { sent } of this.#queue.splice(0)) sent()
@@ -239,7 +239,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
       this.#deps.sendChunk(this, next.bytes, next.form, () => {
         this.#sending = undefined
         next.sent()
-        // a small chunk leaves at once, and this loop continues by itself
+        // A small chunk is sent synchronously, in which case the loop is still running.
         if (!isSynchronous) this.#pump()
       })
       isSynchronous = false
