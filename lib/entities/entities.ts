@@ -263,7 +263,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   }
 }
 
-/** Ids that no other peer and no other start of this one uses. */
+/** Generates IDs that are unique across peers and restarts. */
 class Ids {
   readonly #port: PeerPort
   readonly #salt: string

@@ -11,12 +11,12 @@ import type { SeedAddresses } from './seed-addresses.js'
 import { functionFailure } from './seed-calls.js'
 import { lookEveryMs } from './seed-lookups.js'
 
-/** A name may list its first peer only some time after that has started. */
+/** A hostname may not resolve to its first peer until some time after that peer starts. */
 const patienceMs = 30_000
 const retryMs = 1_000
 /** Most host names that are looked up, and most routes that are tried, in one attempt. */
 const triesMax = 16
-/** Other machines cannot dial such an address, or not all of them. */
+/** Link-local addresses are unreachable from some or all other machines. */
 const linkLocal = /^(?:169\.254\.|fe[89ab].:)/
 
 /** What {@link findOwnAddress} uses. */
@@ -129,9 +129,9 @@ async function choose(
   return listed.length === 0 && outer.length === 1 ? outer[0] : undefined
 }
 
-/** Waits for `done`, at most `ms`. Returns whether it came. */
+/** Waits up to `ms` for `done`. Returns false on timeout. */
 async function waitFor({ clock, signal }: OwnAddressDeps, ms: number, done: Promise<void>): Promise<boolean> {
-  // No socket is open yet, and the clock's timers let the process end.
+  // No socket is open yet, and the clock's timers don't keep the process alive.
   const timers = clock === systemClock ? keepingAlive(clock) : clock
   const hasCome = await within(
     timers,

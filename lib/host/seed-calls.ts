@@ -13,7 +13,7 @@ const unlistedCallsMin = 3
 /** The lease of a process in a queue. A killed predecessor on the same address stays listed for that long. */
 const leaseMs = 10_000
 
-/** What {@link SeedCalls} use of their host. */
+/** Dependencies of {@link SeedCalls}. */
 export interface SeedCallDeps {
   /** Name of the peer. */
   readonly name: string
@@ -32,14 +32,14 @@ export class SeedCalls {
   /** The result of the last successful call, without the peer's own addresses. */
   listed: readonly string[] = []
   result: SeedResult = 'failed'
-  /** Whether the peer stops. The queue behind the function may be closed by then, so a failure is not reported. */
+  /** Set during shutdown. Failures aren't reported then, because the queue behind the function may be closed. */
   isStopping = false
   readonly #deps: SeedCallDeps
   /** The pending call of the seed function, and the number of regular calls that were skipped for it. */
   #call: { looks: number; isOutdated: boolean } | undefined
   /** Calls in a row whose queue has not listed this peer. */
   #unlistedCalls = 0
-  /** Since when the queue lists this peer's name more than once. */
+  /** When the queue started listing this peer's name more than once. */
   #sharedSince = Infinity
   #hasFailed = false
   #hasListed = false
@@ -69,7 +69,7 @@ export class SeedCalls {
     else this.#call.isOutdated = true
   }
 
-  /** Begins no further call. The result of a pending call is still used. */
+  /** Stops making new calls. The result of a pending call is still used. */
   finish(): void {
     this.#isFinishing = this.isStopping = true
     this.#stopListening?.()

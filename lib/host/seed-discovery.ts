@@ -8,7 +8,7 @@ import { SeedAddresses, type SeedFunction } from './seed-addresses.js'
 import { SeedCalls } from './seed-calls.js'
 import { SeedLookups } from './seed-lookups.js'
 
-/** What a {@link SeedDiscovery} uses of its host. */
+/** Dependencies of a {@link SeedDiscovery}. */
 interface SeedDiscoveryDeps {
   readonly gossip: Gossip
   readonly transport: Transport
@@ -104,12 +104,12 @@ export class SeedDiscovery {
     this.#calls?.refresh()
   }
 
-  /** A stop has begun. The peer still runs, but the queue behind a seed function may be closed already. */
+  /** Called when shutdown starts. The peer is still running, but a seed function's queue may already be closed. */
   silenceSeedReports(): void {
     if (this.#calls !== undefined) this.#calls.isStopping = true
   }
 
-  /** Begins no further look-up or call. Pending results are still used. */
+  /** Stops making new lookups and calls. Pending results are still used. */
   finish(): void {
     this.#lookups?.finish()
     this.#calls?.finish()
@@ -121,7 +121,7 @@ export class SeedDiscovery {
     this.#lookups = this.#calls = undefined
   }
 
-  /** Addresses to join through, except the own. They include those that the seed function lists. */
+  /** Addresses to join through, including those from the seed function but excluding this peer's own. */
   addresses(): string[] {
     return [...new Set([...this.#seeds.of(this.#deps.gossip.view.name), ...(this.#calls?.listed ?? [])])]
   }

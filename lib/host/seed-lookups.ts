@@ -10,12 +10,12 @@ const log = createDebug('telepathine:host')
 
 /** Time between two look-ups of a host name, and between two calls of the seed function. */
 export const lookEveryMs = 5_000
-/** The same for a name that leads to no live peer. Its seed may return at a new address, and waits only 5 s there. */
+/** The interval for a hostname with no live peer. Its seed may restart at a new address and wait only 5 s for peers. */
 const missingEveryMs = 1_000
-/** The first pause after a failure, while there is no list yet. It doubles, and ends with the next regular look. */
+/** Initial retry delay while no addresses are known yet. It doubles until the next periodic lookup takes over. */
 export const retryMs = 100
 
-/** What {@link SeedLookups} use of their host. */
+/** Dependencies of {@link SeedLookups}. */
 export interface SeedLookupDeps {
   /** Name of the peer. */
   readonly name: string
@@ -50,7 +50,7 @@ export class SeedLookups {
     this.#deps = deps
   }
 
-  /** Looks up a seed if its host is a name, now and from now on. */
+  /** If a seed has a hostname, resolves it immediately and then periodically. */
   follow(seed: string): void {
     const { seeds, transport, clock } = this.#deps
     const target = seeds.hostNameOf(seed)
@@ -74,7 +74,7 @@ export class SeedLookups {
     }
   }
 
-  /** Begins no further look-up. The results of pending look-ups are still used. */
+  /** Stops making new lookups. The results of pending lookups are still used. */
   finish(): void {
     this.#isFinishing = true
     this.#cancelTimer?.()

@@ -4,7 +4,7 @@ import type { Gossip } from '../gossip/gossip.js'
 import type { Transport } from '../net/transport.js'
 import { UnsentWrites } from './unsent-writes.js'
 
-/** What an {@link UnsentLog} uses of its host. */
+/** Dependencies of an {@link UnsentLog}. */
 interface UnsentLogDeps {
   readonly gossip: Gossip
   readonly transport: Transport
@@ -12,7 +12,7 @@ interface UnsentLogDeps {
   readonly links: { isConnected(peer: string): boolean; drop(peer: string): void }
 }
 
-/** The end of the own log that the system has not taken yet. An exit of the process would lose it. */
+/** The tail of the local log that hasn't been handed to the OS yet, and would be lost if the process exited. */
 export class UnsentLog {
   readonly events: UnsentWrites
   readonly #writes: UnsentWrites
@@ -24,7 +24,7 @@ export class UnsentLog {
     this.#writes = new UnsentWrites(gossip.view, transport, () => gossip.lastWrites.losableVersion)
   }
 
-  /** The transport has got these messages. */
+  /** Records that these messages were passed to the transport. */
   sent(sends: readonly Send[]): void {
     this.events.sent(sends)
     this.#writes.sent(sends)
@@ -36,10 +36,10 @@ export class UnsentLog {
   }
 
   /**
-   * The process exits: passes the rest of the own log to the system, and delivers no notice. Returns what has
-   * reached no other peer.
+   * Flushes the rest of the local log to the OS on process exit, without delivering notices. Returns the kind of data
+   * that didn't reach any other peer.
    *
-   * @param exiting the peers of this process. They read nothing any more.
+   * @param exiting the peers in this process, which won't read any more messages
    */
   flushAtExit(exiting: ReadonlySet<string>): 'events' | 'writes' | undefined {
     const { gossip, transport, clock, links } = this.#deps

@@ -18,13 +18,13 @@ const log = createDebug('telepathine:apps')
 export const storedKey = 'apps:stored:'
 export const ranKey = 'apps:ran:'
 
-/** A host of an earlier release may hold a version without saying so. After this time, any hosts are asked. */
+/** A host on an older release may have a version without advertising it. After this delay, any host may be asked. */
 const askAnyMs = 1_000
 /** After this time without a holder, a download fails. */
 const missingMs = 5_000
 /** Time limit for the manifests of other peers. */
 const surveyMs = 3_000
-/** An unsigned version number counts only this far above the signed ones, so that no peer can use up the numbers. */
+/** Unsigned versions further than this above the highest signed one are ignored, so no peer can exhaust the range. */
 const unsignedLeadMax = 1_000
 const sparesMax = 10_000
 
@@ -41,7 +41,7 @@ export interface AppCode {
 export interface Survey {
   /** The highest version; 0: none. */
   readonly highest: number
-  /** By app: the version that ran last before the one of its order. */
+  /** For each app, the last version that ran before the ordered version. */
   readonly previous: Readonly<Record<string, SignedManifest>>
 }
 
@@ -207,7 +207,7 @@ export class Catalog {
     return stored
   }
 
-  /** Returns a function that names the peers to ask for a version. It throws {@link VersionMissing} in the end. */
+  /** Returns a function that lists the peers to ask for a version and throws {@link VersionMissing} on timeout. */
   #finder(folder: string, hash: string): () => readonly string[] {
     const { clock, distribution } = this.#deps
     let seenAt = clock.now()

@@ -15,7 +15,7 @@ import { Answer, Ask, type CallRequest, labelOf, moved, type Reply, servicesOf, 
 import { laneOf, type Routes } from './routes.js'
 import type { Placement } from '../placement.js'
 
-/** A request of this size fits into one message, also with another token. */
+/** A request of this size fits in one message, even if its token is replaced. */
 const smallBytesMax = pieceBytesMax - 16
 
 export interface CallsDeps {
@@ -28,7 +28,7 @@ export interface CallsDeps {
   readonly newId: () => string
 }
 
-/** Calls the methods of entities. A call that was not begun follows its entity to the next owner. */
+/** Calls entity methods. If an entity moves before a call starts, the call is retried on the new owner. */
 export class Calls {
   readonly service: string
   readonly #deps: CallsDeps
@@ -80,7 +80,7 @@ export class Calls {
     const { maxPending, maxPayloadBytes } = work.settings
     const { clock } = work.router.port
     this.checkRunning()
-    // A stopping last host accepts only calls from running methods. Other callers could delay its stop for ever.
+    // During shutdown, the last host only accepts calls from running methods. Other callers could delay it forever.
     if (
       routes.isLeaving &&
       placement.lastResort !== undefined &&
@@ -173,7 +173,7 @@ function arePlain(args: readonly unknown[]): boolean {
   return bytes <= smallBytesMax / 2
 }
 
-/** Whether a request has failed because its host is gone, without being begun. */
+/** Whether a request failed before it started, because its host is gone. */
 export function isUnreached(error: unknown): boolean {
   if (!(error instanceof CallError) || error.maybeExecuted) return false
   return error.code === 'ERR_NO_WORKER' || error.code === 'ERR_DRAINING' || error.code === 'ERR_PEER_LOST'

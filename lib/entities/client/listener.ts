@@ -20,11 +20,11 @@ export interface ClientDeps {
   readonly calls: Calls
   readonly routes: Routes
   readonly placement: Placement
-  /** Functions that end the listeners that have not ended. */
+  /** A close function for each active listener. */
   readonly listeners: Set<() => void>
 }
 
-/** The events of one entity: one stream from each owner in turn. The reader's pace holds the owner back. */
+/** An entity's events, streamed from each successive owner. A slow reader applies backpressure to the owner. */
 export class Listener<Event> implements EntityEvents<Event> {
   readonly ready: Promise<void>
   readonly #deps: ClientDeps

@@ -1,4 +1,4 @@
-/** What an operator can do with the stored states of a type. The hosts do it, so the caller needs no queue. */
+/** Admin operations on an entity type's stored state. They run on the hosts, so the caller doesn't need a queue. */
 import { CallError } from '../../work/errors.js'
 import { timeoutMsDefault } from '../../work/options.js'
 import type { CallLimits } from '../options.js'
@@ -53,7 +53,7 @@ async function ask({ caller, calls }: ClientDeps, target: string, request: Reque
     reply = await caller.request<Reply>(calls.service, request, { target })
   } catch (error) {
     if (isUnreached(error) || (error instanceof CallError && error.code === 'ERR_PEER_LOST')) return undefined
-    // A release without this request has no code for that, but its text cannot change any more.
+    // Releases that don't support this request have no dedicated error code, but their message can no longer change.
     throw error instanceof CallError && error.message.includes('unknown request of entities:') ? tooOld(target) : error
   }
   if (reply[0] === Answer.result) return reply[1] as string[]

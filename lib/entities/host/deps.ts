@@ -7,7 +7,7 @@ import type { KeyLimit } from '../key-limit.js'
 import type { EntitiesSettings } from '../options.js'
 import type { Ownership } from '../store/store.js'
 
-/** How long a method may go on after its abort, and how long a move or a hook may take. */
+/** How long a method may keep running after it is aborted, and how long a move or a hook may take. */
 export const graceMsDefault = 30_000
 
 /** What all entities of one host share. */
@@ -23,7 +23,7 @@ export interface HostDeps {
   readonly counts: { open: number; waiting: number; listeners: number }
   /** The size of the waiting calls' arguments, by key. */
   readonly heldBytes: KeyLimit
-  /** The open entities, by when their idle time may be over. */
+  /** The open entities, by the earliest time their idle timeout can expire. */
   readonly idlers: Pick<Deadlines<Timed & { closeIfIdle(): void }>, 'add' | 'remove'>
   readonly slices: ClockedSlices
   /** Knows whether methods have blocked the event loop. */
@@ -43,7 +43,7 @@ export interface HostDeps {
 export interface Home {
   readonly host: HostDeps
   readonly ownership: Ownership
-  /** Whether the shard is given up, so that each entity closes after its present call. */
+  /** Whether the shard is being released or was lost, in which case each entity closes after its current call. */
   readonly isClosing: boolean
   /** Whether the keeper must compare the open entities with the stored list of kept entities. */
   needsKeeper: boolean

@@ -9,9 +9,9 @@ import type { Shard } from './shard.js'
 const intervalMs = 5_000
 /** Delay after a wake-up, so that a burst of wake-ups causes one read. */
 const gatherMs = 10
-/** Most steps that use the store at a time: enough to share requests, and few enough for calls to get in between. */
+/** Maximum concurrent store operations: enough to batch requests, but few enough for calls to interleave. */
 const stepsMax = 128
-/** Entities of one shard that open at a time. */
+/** Maximum number of entities that open concurrently in one shard. */
 const openingsMax = 4
 
 export interface KeeperDeps {

@@ -1,4 +1,4 @@
-/** Encodes what methods return and throw. It happens at once, so that later changes to the values do not show. */
+/** Encodes method results and errors immediately, so that later mutations don't affect the reply. */
 import { TelepathineError } from '../../common/errors.js'
 import { CallError } from '../../work/errors.js'
 import { encodeRecord, recordOf } from '../../work/wire/error-record.js'

@@ -19,7 +19,7 @@ const readsUntilDecoded = 3
 const eventBytesMax = 8 << 20
 /** Most bytes of results and events that wait for one write. Beyond it, the next call waits for that write. */
 const commitBytesMax = 4 << 20
-/** What a call that waits for a write takes in memory, besides its result. */
+/** Memory overhead of a call that is waiting for a write, excluding its result. */
 const callBytes = 1_024
 
 const strayRemedy =
@@ -37,8 +37,8 @@ interface Commit {
  * The state of an open entity. It is kept encoded, and each turn decodes a copy. So neither a failed turn nor a kept
  * reference can change it, and it reads the same before and after a move.
  *
- * Turns go on while a write is under way, and share the next write. Results and events wait for the write of the state
- * that they have seen. A failed write fails them all, and the state is not used again.
+ * Turns keep running while a write is in flight, and are batched into the next write. Results and events wait until the
+ * state they saw is stored. If the write fails, they all fail and the state is discarded.
  */
 export class State {
   readonly key: string
@@ -98,7 +98,7 @@ export class State {
     return (this.#next ?? this.#writing)?.done.promise
   }
 
-  /** While too much waits for a write: resolves when there may be room for another turn. */
+  /** Backpressure: set while too many bytes are waiting for a write. Resolves when another turn may fit. */
   get room(): Promise<unknown> | undefined {
     return ((this.#next ?? this.#writing)?.bytes ?? 0) < commitBytesMax ? undefined : this.#writing?.done.promise
   }
@@ -127,7 +127,7 @@ export class State {
     return this.#encode(this.home.host.definition.state(this.key))
   }
 
-  /** Converts a state of an earlier version, as a change of a turn. */
+  /** Migrates state from an older version, and records the result as a change made by `turn`. */
   async migrate(turn: Turn): Promise<void> {
     const { version, migrate } = this.home.host.definition
     const from = this.#latest?.version ?? version

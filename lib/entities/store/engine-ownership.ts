@@ -23,8 +23,8 @@ const pageKeys = 100
 const noState: Loaded = { revision: 0, state: undefined }
 
 /**
- * A shard that the engine lists as this host's. Once a later owner has loaded a state, this owner cannot change it,
- * whatever it believes of its lease:
+ * A shard that the engine lists as owned by this host. Once a later owner has loaded a state, this owner can't change
+ * it, even if it believes that its lease is still valid:
  *
  * - Loading rewrites the value of another owner, so a write with an earlier revision fails. It rewrites this owner's
  *   value only after a write of unknown outcome, which may still arrive.

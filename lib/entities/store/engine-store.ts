@@ -33,8 +33,8 @@ export interface EngineStoreDeps {
 }
 
 /**
- * Owners and states in the engine of a queue. A shard belongs to the lease that its value names, while that lease
- * exists.
+ * Stores shard owners and entity state in a queue's engine. A shard belongs to the lease named in its owner record, for
+ * as long as that lease exists.
  */
 export class EngineStore implements Store {
   readonly #router: MessageRouter
@@ -202,7 +202,7 @@ export class EngineStore implements Store {
     return place && String(hash32(place, 0))
   }
 
-  /** Looks at the other leases, and at the place: a database may move behind its address while its hosts run. */
+  /** Checks the other leases and rereads `place`, because a database can move behind the same address at runtime. */
   #sweep(): void {
     const { clock, events, failed } = this.#deps
     const lease = this.#lease

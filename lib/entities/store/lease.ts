@@ -3,7 +3,7 @@ import type { Clock } from '../../common/time/clock.js'
 import type { EngineValues } from '../../queue/engine.js'
 import { encodeLease, type LeaseValue } from './formats.js'
 
-/** The share of its time for which the holder trusts a lease. The rest covers clocks that run at different rates. */
+/** The fraction of a lease's duration that its holder relies on. The rest allows for clock drift. */
 const trustedShare = 0.8
 const renewalsPerLease = 5
 
@@ -15,10 +15,10 @@ export interface LeaseDeps {
 }
 
 /**
- * A value that its holder rewrites again and again. Other hosts revoke it by removing it; see `other-leases.ts`.
+ * A value that its holder rewrites periodically. Other hosts revoke it by removing it; see `other-leases.ts`.
  *
- * The lease's time counts from before the last renewal was sent, by the holder's own clock, so a late answer cannot
- * prolong it. A lease that has ended never becomes valid again, and its id is not used again.
+ * The lease is timed on the holder's clock, starting just before the last renewal was sent, so a late response can't
+ * extend it. A lease that has ended never becomes valid again, and its ID is never reused.
  */
 export class Lease {
   readonly id: string
@@ -64,7 +64,7 @@ export class Lease {
     this.#ended.abort()
   }
 
-  /** Frees all shards of an ended lease. If that fails, other hosts revoke it after its time. */
+  /** Frees all shards of an ended lease. If this fails, other hosts revoke the lease when it expires. */
   async remove(): Promise<void> {
     const { values, group, failed } = this.#deps
     try {

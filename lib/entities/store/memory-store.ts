@@ -12,9 +12,9 @@ import type { Store, StoreEvents } from './store.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 
 const askMs = 5_000
-/** Time in which hosts that begin together learn of each other. */
+/** How long hosts that start together have to discover each other. */
 const settleMs = 100
-/** A blocked event loop learns nothing in that time. So the loop must also have turned this often, `turnMs` apart. */
+/** A blocked event loop can't discover hosts, so it must also complete this many iterations, `turnMs` apart. */
 const settleTurns = 4
 const turnMs = 4
 /** How long the last host waits for a successor, which may announce the type only after its `joined()`. */
@@ -46,8 +46,8 @@ interface Arrival {
 /**
  * Owners and states without a queue. An owner sends the states of a shard to its successor.
  *
- * A host begins a shard empty only if all others lack it, know the same peers, and propose this host. They then refuse
- * a transfer of that shard, so none can slip through between two answers.
+ * A host creates an empty shard only if all other hosts lack it, know the same peers and propose this host. They then
+ * reject transfers of that shard, so no transfer can slip through between two responses.
  */
 export class MemoryStore implements Store {
   readonly #deps: MemoryStoreDeps
@@ -56,7 +56,7 @@ export class MemoryStore implements Store {
   /** The shards of this host, including those that are being sent. */
   readonly #shards = new Map<number, MemoryOwnership>()
   readonly #arrivals = new Map<number, Arrival>()
-  /** Limits the bytes on their way to each peer. Too many at once would all time out, and again at each retry. */
+  /** Limits the bytes in flight to each peer. Too many concurrent transfers would all time out, on every retry. */
   readonly #sending = new Map<string, Semaphore>()
   readonly #settledAt: number
   readonly #turned = deferred()
@@ -82,7 +82,7 @@ export class MemoryStore implements Store {
 
   async claim(shard: number): Promise<string | undefined> {
     const { port, registry } = this.#deps.router
-    // a peer that has not joined would take itself for the only host
+    // A peer that hasn't joined would assume that it is the only host.
     if (!port.hasJoined || this.#deps.clock.now() < this.#settledAt) return undefined
     if (this.#turns < settleTurns && port.peer.livePeers().length > 0) await this.#turned.promise
     const view = this.#view()
@@ -133,7 +133,7 @@ export class MemoryStore implements Store {
     return !this.#shards.has(shard) && view === this.#view() && this.#deps.placement.proposed(shard) === asker
   }
 
-  /** Answers {@link Ask.transfer}. A transfer whose answer was lost comes again. */
+  /** Handles {@link Ask.transfer}. The sender retries a transfer if the response was lost. */
   receive(shard: number, id: string, at: number, total: number, states: readonly MovedState[]): boolean {
     let arrival = this.#arrivals.get(shard)
     if (arrival?.id === id && arrival.states === undefined) return true
@@ -234,7 +234,7 @@ export class MemoryStore implements Store {
   }
 }
 
-/** Adds the states whose keys have none, and returns those keys. After a partition, the receiver's state wins. */
+/** Adds state for keys that have none, and returns those keys. After a partition, the receiver's state wins. */
 function adopt(ownership: MemoryOwnership, states: readonly MovedState[]): string[] {
   const missing = states.filter(([key]) => !ownership.states.has(key))
   for (const [key, version, isKept, bytes] of missing) {

@@ -35,9 +35,9 @@ export class OtherLeases {
   readonly #deps: OtherLeasesDeps
   /** The latest sighting of each lease, by id. Bounded by the leases in the queue. */
   readonly #sightings = new Map<string, Sighting>()
-  /** Checks under way, which all shards of a lease share. */
+  /** In-flight checks, each shared by all shards of a lease. */
   readonly #checks = new Map<string, Promise<string | undefined>>()
-  /** Hosts that lost a lease because their port refused. If one has a lease again, a firewall has refused for it. */
+  /** Hosts whose lease was revoked after a refused connection. If one gets a new lease, a firewall sent the refusal. */
   readonly #revoked = new Set<string>()
 
   constructor(deps: OtherLeasesDeps) {
@@ -50,8 +50,8 @@ export class OtherLeases {
   }
 
   /**
-   * Resolves to the peer that holds a lease; to undefined if the lease has ended for good. For a lease that may have
-   * come with a copy of the queue it resolves to this peer, where callers wait for its end.
+   * Resolves to the peer that holds a lease, or undefined if the lease has ended permanently. If the lease may have
+   * been copied along with the queue, resolves to this peer, where callers wait for it to expire.
    */
   holderOf(id: string): Promise<string | undefined> {
     const { values, group } = this.#deps
@@ -66,7 +66,7 @@ export class OtherLeases {
     return check
   }
 
-  /** Looks at all leases, so that their time runs before a shard is needed, and none stays behind. */
+  /** Checks all leases, so that their expiry countdown starts before a shard is needed and stale ones are removed. */
   async sweep(ownId: string): Promise<void> {
     const known = [...this.#sightings.keys()]
     const leases = await this.#deps.values.all(this.#deps.group)
@@ -103,8 +103,9 @@ export class OtherLeases {
   }
 
   /**
-   * Whether this peer may connect to a holder. If the queue is a copy, the holder may still serve the original, and a
-   * connection would join the two clusters. A folder knows its copies; on a server, the holder must be a known peer.
+   * Whether this peer may connect to a holder. If the queue is a copy, the holder may still serve the original, and
+   * connecting would merge the two clusters. A copied folder is detectable, but with a database server, the holder must
+   * be a known peer.
    */
   #mayReach({ peer, place }: LeaseValue): boolean {
     const { router, own } = this.#deps
@@ -131,8 +132,8 @@ export class OtherLeases {
     // With the same name and site, this process now listens on the holder's socket, so the holder has ended.
     if (peer === own.peer) return site === own.site
     if (router.registry.isAlive(peer) || !this.#mayReach(sighting.lease)) return false
-    // A refusal proves the holder's end only if the dial goes to its socket. So the holder must share this network
-    // stack, or be the member that this peer knows by that name.
+    // A refused connection proves that the holder is gone only if we dialed its socket, so the holder must share this
+    // network stack or be the member that this peer knows by that name.
     const isMember = incarnation === router.port.state.view.peer(peer)?.incarnation
     if (site !== stackOf(router.port) && (!isMember || dialsElsewhere(router.port, peer, site))) return false
     if (!sighting.isRefused && now - sighting.dialledAt >= dialMs) {

@@ -81,7 +81,7 @@ export class LiveClient {
     if (this.#search) yield* this.#search.changedAll(changes)
   }
 
-  /** Repeats the search, after more changes than the feed could note. */
+  /** Restarts the search because there were more changes than the feed could track. */
   overrun(): void {
     this.#search?.restart()
   }

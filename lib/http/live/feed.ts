@@ -22,13 +22,13 @@ import { LiveTables } from './tables.js'
 
 const log = createDebug('telepathine:http')
 
-/** Connected clients. Each can have the backlog that {@link LiveClient} allows. */
+/** Maximum number of connected clients. Each can have the backlog that {@link LiveClient} allows. */
 const clientsMax = 64
 /** Largest message of a client. */
 const requestBytesMax = 8_192
 /** Interval of pings. */
 const probeMs = 15_000
-/** Changed keys noted between two ticks. Beyond, all searches start again. */
+/** Maximum number of changed keys tracked between ticks. If it is exceeded, all searches restart. */
 const changesMax = 20_000
 
 /** What a {@link LiveFeed} reads. */
@@ -84,7 +84,7 @@ export class LiveFeed {
     this.#sampleLater()
   }
 
-  /** The route for requests that are no WebSocket. */
+  /** The route for non-WebSocket requests. */
   get routes(): Route[] {
     return [
       {
@@ -178,7 +178,7 @@ export class LiveFeed {
     this.#cancelTick = clock.after(Math.max(0, this.#tickedAt + tickMs - clock.now()), () => this.#run(this.#tick()))
   }
 
-  /** Runs a tick, one step in each turn of the event loop. A step in the timer would share its turn with the next. */
+  /** Runs a tick, one step per event loop turn. A step run in the timer callback would share a turn with the next. */
   #run(tick: Steps): void {
     this.#cancelTick = this.#deps.port.clock.soon(() => {
       this.#run(tick)
@@ -214,7 +214,7 @@ export class LiveFeed {
     this.#changeCount = 0
     // a sample that is taken during the tick belongs to the next delta
     const history = [...this.#history.samples]
-    // a copy, so that the tick ends although clients connect meanwhile
+    // Iterate over a copy, so that the tick finishes even if clients keep connecting.
     for (const client of Array.from(this.#clients)) {
       yield
       if (!changes) client.overrun()

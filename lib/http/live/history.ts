@@ -17,7 +17,7 @@ export interface HistoryDeps {
   readonly firstSeen: (peer: string) => number
 }
 
-/** Figures of a peer over the last minutes. */
+/** A peer's metrics over the last few minutes. */
 export class History {
   /** The oldest first. At most `samplesMax`. */
   readonly samples: Sample[] = []
