@@ -1,5 +1,6 @@
-import { crossings, thresholds } from '../common/pure/thresholds.js'
 import { disconnect } from './components.js'
+import { ConnectionState } from './membership/member-state/connection-state.js'
+import { LivenessState } from './membership/member-state/liveness-state.js'
 import type { RunState } from './run-state.js'
 
 /** Takes what happens to the connections of a peer. A peer that does not run ignores it. */
@@ -38,7 +39,7 @@ export class Connections {
     if (how !== 'closed') seeds.failed(peer, now)
     const member = memberList.named(peer)
     if (member === undefined) return
-    if (how === 'refused' && member.state === 'dead' && leaving !== undefined) member.editContact().wasRefused = true
+    if (how === 'refused' && member.state === 'dead' && leaving !== undefined) LivenessState.markRefused(member)
     liveness.linkDown(member, how, now)
   }
 
@@ -54,13 +55,8 @@ export class Connections {
     this.#run.now = now
     const { memberList, transfers, tables, broadcast } = this.#run.running
     const member = memberList.named(peer)
-    if (member !== undefined) {
-      const contact = member.editContact()
-      if (bytes < contact.queuedBytes) broadcast.unblock()
-      contact.queuedBytes = bytes
-      if (bytes < thresholds.queuedBytesHigh) contact.fullSince = Infinity
-      else crossings.queuedBytesHigh++
-    }
+    const hasShrunk = member !== undefined && ConnectionState.reportBacklog(member, bytes)
+    if (hasShrunk) broadcast.unblock()
     transfers.pump(peer, bytes, now)
     tables.backlog(peer, bytes, now)
   }

@@ -67,8 +67,9 @@ export class LastWrites {
   }
 
   /** A member that left after the write counts as a receiver, because a leaving member sends no confirmation. */
-  areHeldBy({ contact, state }: Member): boolean {
-    return contact.ackedVersion >= this.#volatileVersion || (state === 'left' && contact.stoppedAt >= this.#volatileAt)
+  areHeldBy({ replication, liveness, state }: Member): boolean {
+    if (replication.ackedVersion >= this.#volatileVersion) return true
+    return state === 'left' && liveness.stoppedAt >= this.#volatileAt
   }
 
   /** The receipt of a member outlasts the member. */

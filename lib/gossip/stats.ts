@@ -2,7 +2,8 @@
 import type { Capabilities } from './capabilities.js'
 import type { GossipConfig } from './config.js'
 import type { ClassTraffic, TrafficClass } from './effect-queue.js'
-import type { Member, MemberState } from './membership/member.js'
+import type { MemberState } from './membership/member-state/liveness-state.js'
+import type { Member } from './membership/member.js'
 import type { KeySpace } from './state/keyspace.js'
 import { startKey } from './state/start-key.js'
 
@@ -60,7 +61,7 @@ export function censusOf(known: readonly Member[], own: KeySpace, config: Gossip
   for (const member of known) {
     if (!member.introduced) continue
     members[member.state]++
-    phiMax = Math.max(phiMax, member.contact.detector?.phi(now) ?? 0)
+    phiMax = Math.max(phiMax, member.liveness.detector?.phi(now) ?? 0)
     const { space } = member
     if (space === undefined || space === own) continue
     others.keys += keyCount(space, member, now)

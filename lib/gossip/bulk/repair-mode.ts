@@ -69,6 +69,6 @@ export function shouldRequestPush(
 ): boolean {
   // Every additional pull would queue behind local writes while events expire, so ask for everything in one.
   // Keys alone are better pulled in windows, which skip the values that are replaced in the meantime.
-  if (!memberList.isJoining && source.hasSendBacklog && logs.some(isMissingEvents)) return true
+  if (!memberList.isJoining && source.connection.hasBacklog && logs.some(isMissingEvents)) return true
   return logs.some((log) => legacyMode.isBeingPushed(log))
 }

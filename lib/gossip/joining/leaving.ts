@@ -155,11 +155,13 @@ export class Leaving {
   }
 
   #lacksWrites(member: Member): boolean {
-    return member.contact.ackedVersion < this.#holdings.writtenVersion || this.#deps.tables.mayLack(member, 'values')
+    return (
+      member.replication.ackedVersion < this.#holdings.writtenVersion || this.#deps.tables.mayLack(member, 'values')
+    )
   }
 
   #holdsLog(member: Member): boolean {
-    return member.contact.ackedVersion >= this.#deps.memberList.self.maxVersion
+    return member.replication.ackedVersion >= this.#deps.memberList.self.maxVersion
   }
 
   /** Whether a member has confirmed everything, or has ended for certain. */
@@ -167,7 +169,7 @@ export class Leaving {
     const { memberList } = this.#deps
     if (memberList.named(member.name) !== member) return true
     if (this.#holdsLog(member) && !this.#deps.tables.mayLack(member, 'anything')) return true
-    return member.state === 'left' || (member.state === 'dead' && member.contact.wasRefused)
+    return member.state === 'left' || (member.state === 'dead' && member.liveness.wasRefused)
   }
 
   /** Sends the questions that are due, and returns when to ask next. */

@@ -95,8 +95,8 @@ export class StandIn {
 function secondSilentSince(members: readonly Member[]): number {
   let first = Infinity
   let second = Infinity
-  for (const { contact } of members) {
-    const at = contact.detector?.lastHeartbeat ?? Infinity
+  for (const { liveness } of members) {
+    const at = liveness.detector?.lastHeartbeat ?? Infinity
     second = Math.min(second, Math.max(first, at))
     first = Math.min(first, at)
   }

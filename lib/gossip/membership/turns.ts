@@ -1,5 +1,6 @@
 import type { GossipConfig } from '../config.js'
-import type { Member, Suspicion } from './member.js'
+import type { Suspicion } from './member-state/suspicion.js'
+import type { Member } from './member.js'
 import type { PhiAccrualDetector } from './phi.js'
 
 /** Observers take turns from this number on. */
@@ -70,13 +71,12 @@ export class Turns {
   /** The latest heartbeat that any peer can have of a silent member. That peer would ignore a lower suspicion. */
   latestBeat(member: Member): number {
     if (!this.#areTaken) return member.beat
-    return member.beat + (member.contact.isWatchedTemporarily ? partnersBeats : othersBeats)
+    return member.beat + (member.liveness.isWatchedTemporarily ? partnersBeats : othersBeats)
   }
 
   /** Restarts the timeout if an observer with a later turn confirms: the silence began only after its heartbeat. */
-  confirmed(suspicion: Suspicion, beat: number, now: number): void {
+  confirmed(suspicion: Readonly<Suspicion>, beat: number, now: number): void {
     if (!this.#areTaken || beat <= suspicion.latestBeat || beat > suspicion.beat + othersBeats) return
-    suspicion.latestBeat = beat
-    suspicion.since = Math.max(suspicion.since, now - this.patienceMs)
+    suspicion.restart(beat, now - this.patienceMs)
   }
 }

@@ -1,3 +1,4 @@
+import { ReplicationState } from '../membership/member-state/replication-state.js'
 import type { Reader } from '../wire/bytes.js'
 import type { GossipConfig } from '../config.js'
 import type { EffectQueue } from '../effect-queue.js'
@@ -28,8 +29,9 @@ export class OmissionReports {
   leftOut(owner: string, { key, head, isEvent }: Omission, cause: OmissionCause, now: number): void {
     if (!isEvent) this.#effects.notify({ kind: 'omitted', key, head })
     const member = this.#memberList.named(owner)
-    if (member === undefined || now < (member.contact.omittedAt?.[cause] ?? -Infinity) + reportEveryMs) return
-    member.editContact().omittedAt = { ...member.contact.omittedAt, [cause]: now }
+    const reportedAt = member?.replication.omissionReportedAt?.[cause] ?? -Infinity
+    if (member === undefined || now < reportedAt + reportEveryMs) return
+    ReplicationState.markOmissionReported(member, cause, now)
     const limit = cause === 'source' ? 0 : this.#config[cause]
     this.#effects.notify({ kind: 'incomplete', owner, by: this.#memberList.self.name, cause, limit })
     if (cause === 'source' || !member.isLive || member.capabilities?.additions.has('omissions') !== true) return

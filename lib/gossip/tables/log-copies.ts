@@ -58,7 +58,7 @@ export class LogCopies {
   /** Whether logs must keep their records: an earlier release may still hold them, and would miss their removal. */
   areKept(now: number): boolean {
     const mayLive = (member: Member): boolean =>
-      member.introduced && member.state !== 'left' && !member.contact.wasRefused
+      member.introduced && member.state !== 'left' && !member.liveness.wasRefused
     return (
       now < this.strangerUntil || this.#memberList.members().some((member) => readsOnlyLogs(member) && mayLive(member))
     )

@@ -98,7 +98,7 @@ t.test('a member that is added as dead is not reported as started', async (t) =>
   const member = home.memberList.getOrAdd(nameOf(1), 1, 7, { how: 'dead', agoMs: 200 }, 1_000) as Member
   home.memberList.introduce(member, bytesOf(''))
   t.same(kinds(home), ['peer:new'])
-  t.same([member.contact.deadBeat, member.contact.stoppedAt, home.memberList.liveCount], [7, 800, 0])
+  t.same([member.liveness.deadBeat, member.liveness.stoppedAt, home.memberList.liveCount], [7, 800, 0])
 })
 
 t.test('a stop is reported once with its reason, and a revival as a start', async (t) => {
@@ -109,12 +109,12 @@ t.test('a stop is reported once with its reason, and a revival as a start', asyn
   home.memberList.stop(member, 'left', 3_000)
   t.same(home.notices(), [{ kind: 'peer:stop', peer: nameOf(1), reason: 'failed' }])
   t.same(
-    [member.state, member.contact.deadBeat, member.contact.stoppedAt, home.memberList.liveCount],
+    [member.state, member.liveness.deadBeat, member.liveness.stoppedAt, home.memberList.liveCount],
     ['dead', 5, 2_000, 0],
   )
   home.memberList.revive(member, 3_000)
   t.same(kinds(home), ['peer:start'])
-  t.same([member.state, member.contact.stoppedAt, home.memberList.liveCount], ['alive', Infinity, 1])
+  t.same([member.state, member.liveness.stoppedAt, home.memberList.liveCount], ['alive', Infinity, 1])
 })
 
 t.test('leaving is reported as the reason', async (t) => {
@@ -158,7 +158,7 @@ t.test('an incarnation before a forgotten one is not added', async (t) => {
 t.test('a member that died too long ago to be shared is not added', async (t) => {
   const { memberList } = new Home({ forgetAfterMs: 1_000 })
   t.equal(memberList.getOrAdd(nameOf(1), 1, 0, { how: 'left', agoMs: 500 }, 5_000), undefined)
-  t.equal(memberList.getOrAdd(nameOf(1), 1, 0, { how: 'left', agoMs: 499 }, 5_000)?.contact.stoppedAt, 4_501)
+  t.equal(memberList.getOrAdd(nameOf(1), 1, 0, { how: 'left', agoMs: 499 }, 5_000)?.liveness.stoppedAt, 4_501)
 })
 
 t.test('the number of remembered forgotten members is bounded', async (t) => {

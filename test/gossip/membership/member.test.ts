@@ -1,7 +1,11 @@
 import t from 'tap'
+import { thresholds } from '../../../lib/common/pure/thresholds.js'
 import { ownCapabilities } from '../../../lib/gossip/capabilities.js'
 import { identify } from '../../../lib/gossip/identity.js'
 import { Member } from '../../../lib/gossip/membership/member.js'
+import { ConnectionState } from '../../../lib/gossip/membership/member-state/connection-state.js'
+import { LivenessState } from '../../../lib/gossip/membership/member-state/liveness-state.js'
+import { ReplicationState } from '../../../lib/gossip/membership/member-state/replication-state.js'
 import { nameOf, stranger } from '../fixtures/members.js'
 
 t.test('a suspect is live; dead peers and peers that left are not', async (t) => {
@@ -23,11 +27,48 @@ t.test('metadata and capabilities count as entries before a member has a log', a
   t.equal(member.maxVersion, 2)
 })
 
-t.test('members without a contact share a frozen empty one', async (t) => {
-  const [a, b] = [stranger(nameOf(1)), stranger(nameOf(2))]
-  a.editContact().queuedBytes = 7
-  t.same([a.contact.queuedBytes, b.contact.queuedBytes], [7, 0])
-  t.throws(() => {
-    ;(b.contact as { queuedBytes: number }).queuedBytes = 1
-  }, TypeError)
+t.test('members share each initial state until their first write to it', async (t) => {
+  const writes = {
+    liveness: (member: Member) => LivenessState.markProbed(member, 7),
+    connection: (member: Member) => ConnectionState.addToBacklog(member, thresholds.queuedBytesHigh),
+    replication: (member: Member) => ReplicationState.ack(member, 7),
+  }
+  const groups = ['liveness', 'connection', 'replication'] as const
+  const other = stranger(nameOf(2))
+  for (const group of groups) {
+    const member = stranger(nameOf(1))
+    writes[group](member)
+    const allocated = groups.filter((each) => member[each] !== other[each])
+    t.strictSame(allocated, [group])
+    t.ok(Object.isFrozen(other[group]))
+  }
+  t.notOk(other.connection.hasBacklog)
+})
+
+t.test('resets allocate no state', async (t) => {
+  const member = stranger(nameOf(1))
+  ConnectionState.clearBacklog(member)
+  ReplicationState.resetLocalVersions(member)
+  ReplicationState.stopExpectingEntries(member)
+  t.equal(member.connection, ConnectionState.initial)
+  t.equal(member.replication, ReplicationState.initial)
+})
+
+t.test('only a new incarnation lowers the acknowledged version', async (t) => {
+  const member = stranger(nameOf(1))
+  ReplicationState.ack(member, 7)
+  ReplicationState.ack(member, 5)
+  t.equal(member.replication.ackedVersion, 7)
+  ReplicationState.resetLocalVersions(member)
+  t.equal(member.replication.ackedVersion, 0)
+})
+
+t.test('a backlog is ignored below the size at which the transport reports a drain', async (t) => {
+  const high = thresholds.queuedBytesHigh
+  const levels = [high / 2 - 1, high / 2, high, 4 * high, 4 * high + 1].map((bytes) => {
+    const member = stranger(nameOf(1))
+    ConnectionState.reportBacklog(member, bytes)
+    return (['isOverloaded', 'isCongested', 'hasBacklog'] as const).find((level) => member.connection[level])
+  })
+  t.strictSame(levels, [undefined, 'hasBacklog', 'isCongested', 'isCongested', 'isOverloaded'])
 })

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
+import { LivenessState } from '../../../lib/gossip/membership/member-state/liveness-state.js'
 import { Malformed, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { Kind, type Entry } from '../../../lib/gossip/state/entry.js'
 import type { KeySpace } from '../../../lib/gossip/state/keyspace.js'
@@ -176,9 +177,8 @@ for (const [what, attack] of Object.entries(attacks)) {
 t.test('a newcomer treats a relayed report that a peer left or died as unproven', async (t) => {
   for (const how of ['left', 'dead'] as const) {
     const scene = new Scene(true)
-    scene.loot.state = how
-    scene.loot.beat = 2 ** 40
-    scene.loot.editContact().stoppedAt = now
+    LivenessState.raiseBeat(scene.loot, 2 ** 40)
+    LivenessState.markStopped(scene.loot, how, now)
     scene.newcomer.take(scene.passOn(0), now, nameOfHostile)
     t.equal(scene.newcomer.owner?.state, 'dead', 'not left, so that a heartbeat can revive it')
     t.equal(scene.newcomer.owner?.beat, 0, 'any heartbeat of its own is newer')

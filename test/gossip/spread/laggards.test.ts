@@ -158,7 +158,12 @@ long('a map is repaired while a long log of events is being pulled', async (t) =
 
 /** 100 members that are behind at every receipt. `lacksSince` returns the time of the oldest write that they lack. */
 function behindMembers(lacksSince: (now: number) => number) {
-  const members = range(100).map((i) => ({ name: `${i}`, isLive: true, contact: { ackedVersion: 1 } }))
+  const members = range(100).map((i) => ({
+    name: `${i}`,
+    isLive: true,
+    replication: { ackedVersion: 1 },
+    connection: {},
+  }))
   const named = (name: string) => members[Number(name)]
   const memberList = { liveCount: 100, named }
   const legacyMode = { allowsPulls: () => true }

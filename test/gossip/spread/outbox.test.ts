@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
+import { thresholds } from '../../../lib/common/pure/thresholds.js'
 import type { Send } from '../../../lib/gossip/effects.js'
 import type { Member } from '../../../lib/gossip/membership/member.js'
 import { Message, readHeader } from '../../../lib/gossip/wire/message.js'
@@ -54,15 +55,17 @@ t.test('after three unanswered datagrams, small messages use the connection unti
   t.equal(office.send(10), 'stream')
   office.outbox.answered(office.member, 5_000)
   t.equal(office.send(10), 'datagram')
-  t.equal(office.member.contact.answeredAt, 5_000)
+  t.equal(office.member.connection.datagramAnsweredAt, 5_000)
 })
 
 t.test('bytes sent over a connection count as queued until the host reports otherwise', async (t) => {
   const office = new Office()
-  office.outbox.stream('repair', nameOf(1), [new Uint8Array(100), new Uint8Array(20)])
+  office.outbox.stream('repair', nameOf(1), [new Uint8Array(thresholds.queuedBytesHigh - 21), new Uint8Array(20)])
   office.outbox.datagram('repair', nameOf(1), [new Uint8Array(100)])
   office.outbox.stream('repair', 'stranger:1', [new Uint8Array(100)])
-  t.equal(office.member.contact.queuedBytes, 120)
+  t.notOk(office.member.connection.isCongested, 'one byte short')
+  office.outbox.stream('repair', nameOf(1), [new Uint8Array(1)])
+  t.ok(office.member.connection.isCongested)
 })
 
 t.test('a message names its sender', async (t) => {

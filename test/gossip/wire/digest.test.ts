@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
+import { ReplicationState } from '../../../lib/gossip/membership/member-state/replication-state.js'
 import { counterMax, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import {
   entryBytesMax,
@@ -23,7 +24,7 @@ t.test('an entry survives encoding, within its size bounds', async () => {
       member.space.maxVersion = max
       member.space.gcVersion = gc
       if (!alive) member.state = 'dead'
-      if (incoming) member.editContact().incomingUntil = 2_000
+      if (incoming) ReplicationState.expectEntries(member, 2_000)
       const writer = new Writer()
       writeEntry(writer, member, 1_000)
       const bytes = writer.take()

@@ -1,0 +1,116 @@
+import type { PhiAccrualDetector } from '../phi.js'
+import { Suspicion } from './suspicion.js'
+
+/** The public API treats a suspect as alive. */
+export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
+
+/** The properties of `Member` that only this file writes. */
+interface Holder {
+  state: MemberState
+  beat: number
+  liveness: Readonly<LivenessState>
+}
+
+/** What the failure detector knows about a member. See `Member` for why the methods are static. */
+export class LivenessState {
+  static readonly initial: Readonly<LivenessState> = Object.freeze(new LivenessState())
+
+  /** Set while this peer watches the member. */
+  detector: PhiAccrualDetector | undefined = undefined
+  /** Whether it is watched only until its next heartbeat, for example because it didn't respond to an exchange. */
+  isWatchedTemporarily = false
+  probedAt = -Infinity
+  suspicion: Readonly<Suspicion> | undefined = undefined
+  /** The heartbeat of its latest refutation. */
+  refutedBeat = 0
+  /** Its heartbeat when it died. Only a higher one revives it. */
+  deadBeat = 0
+  /** When it died or left. Infinity while it is live. */
+  stoppedAt = Infinity
+  /** Whether a refused connection has been taken as proof of its death. */
+  wasRefused = false
+  /** Whether it turned out to be alive after that, so that refusals prove nothing. */
+  ignoresRefusals = false
+  /** When it was last known to be alive, if this peer has slept since then, or else Infinity. See `waking.ts`. */
+  unheardSince = Infinity
+
+  static #writable(member: Holder): LivenessState {
+    const { liveness } = member
+    return liveness === LivenessState.initial ? (member.liveness = new LivenessState()) : liveness
+  }
+
+  /** A heartbeat never decreases, so a lower one is ignored. */
+  static raiseBeat(member: Holder, beat: number): void {
+    if (beat > member.beat) member.beat = beat
+  }
+
+  // ---- watching
+
+  static watch(member: Holder, detector: PhiAccrualDetector): void {
+    LivenessState.#writable(member).detector = detector
+  }
+
+  static setWatchedTemporarily(member: Holder, isTemporary: boolean): void {
+    LivenessState.#writable(member).isWatchedTemporarily = isTemporary
+  }
+
+  static unwatch(member: Holder): void {
+    const liveness = LivenessState.#writable(member)
+    liveness.detector = undefined
+    liveness.isWatchedTemporarily = false
+  }
+
+  static markProbed(member: Holder, now: number): void {
+    LivenessState.#writable(member).probedAt = now
+  }
+
+  // ---- suspicion
+
+  static suspect(member: Holder, beat: number, now: number): Readonly<Suspicion> {
+    member.state = 'suspect'
+    return (LivenessState.#writable(member).suspicion = new Suspicion(beat, now))
+  }
+
+  static clearSuspicion(member: Holder): void {
+    LivenessState.#writable(member).suspicion = undefined
+    if (member.state === 'suspect') member.state = 'alive'
+  }
+
+  static markRefuted(member: Holder, beat: number): void {
+    LivenessState.#writable(member).refutedBeat = beat
+  }
+
+  // ---- death
+
+  static markRefused(member: Holder): void {
+    LivenessState.#writable(member).wasRefused = true
+  }
+
+  static markStopped(member: Holder, how: 'dead' | 'left', at: number): void {
+    const liveness = LivenessState.#writable(member)
+    member.state = how
+    liveness.deadBeat = member.beat
+    liveness.stoppedAt = at
+    liveness.suspicion = undefined
+  }
+
+  static revive(member: Holder): void {
+    const liveness = LivenessState.#writable(member)
+    member.state = 'alive'
+    liveness.stoppedAt = Infinity
+    liveness.suspicion = undefined
+    if (liveness.wasRefused) liveness.ignoresRefusals = true
+  }
+
+  // ---- after this peer has slept
+
+  static markUnheard(member: Holder, since: number): void {
+    const liveness = LivenessState.#writable(member)
+    liveness.unheardSince = Math.min(liveness.unheardSince, since)
+  }
+
+  /** Records that the member was alive at the time `at`. It stays unheard if that is in the past. */
+  static markHeard(member: Holder, at: number, now: number): void {
+    LivenessState.#writable(member).unheardSince = at >= now ? Infinity : at
+  }
+}

@@ -1,0 +1,93 @@
+import type { OmissionCause } from '../../state/omissions.js'
+
+/** The property of `Member` that only this file writes. */
+interface Holder {
+  replication: Readonly<ReplicationState>
+}
+
+/** The progress of replication to and from a member. See `Member` for why the methods are static. */
+export class ReplicationState {
+  static readonly initial: Readonly<ReplicationState> = Object.freeze(new ReplicationState())
+
+  /** The version of the local log that the member has acknowledged in a receipt. */
+  ackedVersion = 0
+  /** Broadcasts up to this local version may have bypassed its connection, which opened later or was lagging. */
+  bypassedVersion = 0
+  /** The value of `TableStore.changes` when its tables last had the same values as the local ones. */
+  ackedTableChanges: number | undefined = undefined
+  /** Whether it has confirmed that it has the tables of this peer, which is leaving. */
+  hasAckedHandoff = false
+
+  /** More of the member's log is expected until this time, so no repair is needed yet. */
+  incomingUntil = -Infinity
+  /** More of its broadcasts are expected until this time, because they arrive in order and say that more follow. */
+  broadcastsUntil = -Infinity
+  /** Batches of its log arrived out of order, so one that ends below this version doesn't imply that more follow. */
+  outOfOrderVersion = 0
+  /** Whether this peer is pulling its log; see `bulk/pulls.ts`. */
+  isBeingPulled = false
+  /** When this peer last reported that it omitted entries of the member's log, per cause. */
+  omissionReportedAt: Readonly<Partial<Record<OmissionCause, number>>> | undefined = undefined
+
+  static #writable(member: Holder): ReplicationState {
+    const { replication } = member
+    return replication === ReplicationState.initial ? (member.replication = new ReplicationState()) : replication
+  }
+
+  // ---- what the member has received from this peer
+
+  /** Receipts are cumulative and can arrive out of order, so a lower version is ignored. */
+  static ack(member: Holder, version: number): void {
+    if (version > member.replication.ackedVersion) ReplicationState.#writable(member).ackedVersion = version
+  }
+
+  static markBypassed(member: Holder, version: number): void {
+    ReplicationState.#writable(member).bypassedVersion = version
+  }
+
+  /** Forgets all versions of the local log, which a new incarnation has renumbered. */
+  static resetLocalVersions(member: Holder): void {
+    if (member.replication === ReplicationState.initial) return
+    const replication = ReplicationState.#writable(member)
+    replication.ackedVersion = replication.bypassedVersion = 0
+  }
+
+  static ackTables(member: Holder, changes: number): void {
+    ReplicationState.#writable(member).ackedTableChanges = changes
+  }
+
+  static ackHandoff(member: Holder): void {
+    ReplicationState.#writable(member).hasAckedHandoff = true
+  }
+
+  // ---- what this peer is receiving of the member's log
+
+  static expectEntries(member: Holder, until: number): void {
+    ReplicationState.#writable(member).incomingUntil = until
+  }
+
+  static stopExpectingEntries(member: Holder): void {
+    if (member.replication !== ReplicationState.initial) ReplicationState.#writable(member).incomingUntil = -Infinity
+  }
+
+  static expectBroadcasts(member: Holder, until: number): void {
+    ReplicationState.#writable(member).broadcastsUntil = until
+  }
+
+  static stopExpectingBroadcasts(member: Holder): void {
+    ReplicationState.#writable(member).broadcastsUntil = -Infinity
+  }
+
+  static markOutOfOrder(member: Holder, version: number): void {
+    ReplicationState.#writable(member).outOfOrderVersion = version
+  }
+
+  static setBeingPulled(member: Holder, isBeingPulled: boolean): void {
+    ReplicationState.#writable(member).isBeingPulled = isBeingPulled
+  }
+
+  static markOmissionReported(member: Holder, cause: OmissionCause, now: number): void {
+    const replication = ReplicationState.#writable(member)
+    replication.omissionReportedAt = { ...replication.omissionReportedAt, [cause]: now }
+  }
+}
