@@ -1,7 +1,9 @@
 import type { Components } from './components.js'
 import type { Leaving } from './joining/leaving.js'
+import type { Member } from './membership/member.js'
+import { startKey, startLifetimeMs } from './state/start-key.js'
 
-/** What changes as a peer starts, runs and stops. `Gossip` shares it with its view, seeds and connections. */
+/** What changes as a peer starts, runs and stops. `Gossip` shares it with its interfaces and its log listener. */
 export class RunState {
   running: Components | undefined
   /** Set from the leave message until the peer has stopped. */
@@ -9,4 +11,16 @@ export class RunState {
   startedAt = 0
   /** The time of the latest call, for callbacks that are not passed the time. */
   now = 0
+
+  member(name: string): Member | undefined {
+    return this.running?.memberList.named(name)
+  }
+
+  /** When a peer started, on the clock of `now`. Falls back on wall clocks if its log has no start time. */
+  startOf(peer: string, now: number, log = this.member(peer)?.space): number {
+    const published = log?.get(startKey, now)
+    if (published !== undefined) return published.deadline - startLifetimeMs
+    const localIncarnation = this.running?.memberList.self.identity.incarnation ?? 0
+    return this.startedAt + (this.member(peer)?.identity.incarnation ?? 0) - localIncarnation
+  }
 }
