@@ -22,7 +22,12 @@ export interface BootstrapPeer {
  * @throws RangeError if there are no peers
  */
 export function bootstrapMessage(newPeers: readonly BootstrapPeer[], config: GossipConfig): Uint8Array {
-  const memberList = new MemberList(config, new Expiry(), ignoreChanges, new EffectQueue())
+  const memberList = new MemberList({
+    config,
+    expiry: new Expiry(),
+    logListener: ignoreChanges,
+    effects: new EffectQueue(),
+  })
   const [first, ...others] = newPeers.map(({ name, incarnation }) => new Member(identify(name, incarnation)))
   if (first === undefined) throw new RangeError('peers must not be empty')
   memberList.setSelf(first)

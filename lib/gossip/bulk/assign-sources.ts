@@ -21,9 +21,12 @@ export interface PullSource {
 
 export interface OpenPull {
   readonly token: number
-  /** The logs, each with its position at the time of the request. Empty once the pull is late. */
+  /** The logs that are reserved for this pull, each with its position at the time of the request. */
   readonly logs: Map<Member, LogPosition>
   readonly heldBytes: number
+  /** Whether the source has been silent for too long, so that its logs can be requested from others. */
+  isLate: boolean
+  /** When the pull becomes late or, if it already is, when it is abandoned. */
   dueAt: number
 }
 

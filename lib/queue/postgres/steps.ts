@@ -45,7 +45,7 @@ export interface StepsDeps {
  */
 export class Steps {
   readonly parts: StepPart[] = []
-  readonly #given: StepsDeps
+  readonly #deps: StepsDeps
   #number = 0
   #running: Promise<void> | undefined
   #isDue = false
@@ -57,14 +57,14 @@ export class Steps {
   #cancelTick: (() => void) | undefined
   #cancelLook: (() => void) | undefined
 
-  constructor(given: StepsDeps) {
-    this.#given = given
+  constructor(deps: StepsDeps) {
+    this.#deps = deps
   }
 
   start(): void {
     this.#cancelTick = systemClock.after(lookMs, () => {
       this.#isSweepDue = true
-      this.#given.tick()
+      this.#deps.tick()
       this.look()
       this.start()
     })
@@ -100,7 +100,7 @@ export class Steps {
 
   /** Runs one step, and resolves to whether another may follow at once. */
   async #step(): Promise<boolean> {
-    const { database, lease, keepMs } = this.#given
+    const { database, lease, keepMs } = this.#deps
     const isLook = this.#isLookDue || lease.term === undefined
     const sweeps = this.#isSweepDue || undefined
     const look = isLook && { peers: [...lease.peers], is_renewed: true }
@@ -122,14 +122,14 @@ export class Steps {
     this.#isSweepDue ||= events.unswept !== undefined
     this.#isDue ||= this.#isSweepDue
     for (const receive of receivers) receive(events)
-    this.#given.stepped(events)
+    this.#deps.stepped(events)
     return true
   }
 
   #heedLeases({ lease = [] }: StepEvents): void {
     // An outage lets all leases expire. Other processes get one lease period to renew before they are evicted.
     const isSteady = systemClock.now() - this.#failedAt > leaseMs
-    for (const [process, leftMs] of lease) if (leftMs <= 0 && isSteady) this.#given.expired(process)
+    for (const [process, leftMs] of lease) if (leftMs <= 0 && isSteady) this.#deps.expired(process)
     const nextEndMs = Math.min(...lease.map(([, leftMs]) => (leftMs > 0 ? leftMs : Infinity)))
     if (nextEndMs < lookMs) this.#lookIn(nextEndMs + 1)
   }

@@ -18,7 +18,7 @@ function setting() {
     call: (address: string) => called.push(address),
   } as unknown as Requests
   const deps = { config: defaultConfig, memberList, random: seededRandom(1), effects: new EffectQueue(), requests }
-  const seeds = new Seeds({ ...deps, tables: undefined as never, isCopying: () => world.isCopying })
+  const seeds = new Seeds({ ...deps, tables: undefined as never })
   const meet = (i: number, incarnation = 1): Member => {
     const member = memberList.getOrAdd(nameOf(i), incarnation, 0, undefined, 0) as Member
     memberList.introduce(member, bytesOf(''))
@@ -26,7 +26,7 @@ function setting() {
   }
   /** The dials before `end`, with their times. */
   const dials = (end: number): [number, string][] => {
-    for (; world.now < end; world.now += 50) seeds.tick(world.now)
+    for (; world.now < end; world.now += 50) seeds.tick(world, world.now)
     return dialled.splice(0)
   }
   const names = (end: number): string[] => dials(end).map(([, name]) => name)

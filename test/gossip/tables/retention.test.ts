@@ -42,7 +42,7 @@ t.test("a partner's lag keeps records only where logs are pulled", async (t) => 
     const space = { maxVersion: 5, sharedBytes: 1e6, laggedAt: -Infinity, dropShared: () => [].values() }
     const memberList = { self: { space: {} }, changes: -1, withId: () => ({ space }) }
     const store = { slices: new Slices(), isExpiring: () => false, tick() {}, keepBudgets() {} }
-    const deps = { store, memberList, legacyMode: { isOn }, own: {}, config: {}, sentVersion: () => 0 }
+    const deps = { store, memberList, legacyMode: { isOn }, own: {}, config: {}, broadcast: { sentVersion: 0 } }
     const tables = new TableReplication(deps as never, 1)
     tables.logged(space as never, 0)
     for (let now = 500; now <= 2_000; now += 500) tables.tick(now)
