@@ -1,6 +1,7 @@
 /**
- * Maps the names of `Gossip` between releases, so that either release's simulator can run the other's class. Up to
- * 1.6.0 it has the members of `view`, `seeds` and `connections` itself. Up to 1.5.0 two more methods have other names.
+ * Maps `Gossip` member names between releases, so that either release's simulator can run the other's class. Up to
+ * 1.6.0, the members of `view`, `seeds` and `connections` are on `Gossip` itself. Up to 1.5.0, `takeEffects` and
+ * `planWake` also have different names.
  */
 import { seededRandom } from '../lib/common/pure/random.js'
 import type { Connections } from '../lib/gossip/connections.js'
@@ -10,10 +11,10 @@ import type { SeedList } from '../lib/gossip/seed-list.js'
 import type { GossipView } from '../lib/gossip/views.js'
 
 type Method = (...args: unknown[]) => unknown
-/** An instance of an earlier class. */
+/** A `Gossip` instance from an earlier release. */
 type Flat = Readonly<Record<'join' | 'say' | 'drain' | 'nextWake', Method> & { takeEffects?: Method }>
 
-/** Gives the class of any release the names of this one. */
+/** Adapts any release's class to the names that this release uses. */
 export function withPresentNames(Machine: typeof Gossip): typeof Gossip {
   if (Object.hasOwn(new Machine(defaultConfig, seededRandom(0)), 'view')) return Machine
   const flat = Machine.prototype as unknown as Flat
@@ -33,7 +34,7 @@ export function withPresentNames(Machine: typeof Gossip): typeof Gossip {
   return Mapped
 }
 
-/** Gives the class of this release the names that earlier simulators call. */
+/** Adapts this release's class to the names that earlier simulators use. */
 export function withEarlierNames(Machine: typeof Gossip): typeof Gossip {
   return class extends Machine {
     readonly drain = this.takeEffects.bind(this)

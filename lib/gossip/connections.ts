@@ -3,7 +3,7 @@ import { ConnectionState } from './membership/member-state/connection-state.js'
 import { LivenessState } from './membership/member-state/liveness-state.js'
 import type { RunState } from './run-state.js'
 
-/** Takes what happens to the connections of a peer. A peer that does not run ignores it. */
+/** Handles the connection events that the host reports. They are ignored unless the peer is running. */
 export class Connections {
   readonly #run: RunState
 
@@ -11,7 +11,7 @@ export class Connections {
     this.#run = run
   }
 
-  /** A connection to a peer is open. */
+  /** Called when a connection to a peer has opened. */
   linkUp(peer: string, now: number): void {
     if (this.#run.running === undefined) return
     const { links, pulls, tables, broadcast, seeds } = this.#run.running
@@ -25,7 +25,7 @@ export class Connections {
     this.backlog(peer, 0, now)
   }
 
-  /** A connection was closed, or could not be opened. */
+  /** Called when a connection has closed or couldn't be opened. */
   linkDown(peer: string, how: 'closed' | 'refused' | 'unreachable', now: number): void {
     const { running, leaving } = this.#run
     if (running === undefined) return
@@ -43,13 +43,13 @@ export class Connections {
     liveness.linkDown(member, how, now)
   }
 
-  /** Bytes sent over a connection have been unanswered for `ms`. */
+  /** Called when data sent over a connection has had no response for `ms`. */
   unanswered(peer: string, ms: number, now: number): void {
     this.#run.now = now
     this.#run.running?.links.unanswered(peer, ms, now)
   }
 
-  /** Reports the bytes queued for a peer: after each send over its connection, and when it has drained. */
+  /** Reports the bytes queued for a peer. Called after each send on its connection, and when the connection drains. */
   backlog(peer: string, bytes: number, now: number): void {
     if (this.#run.running === undefined) return
     this.#run.now = now

@@ -2,11 +2,11 @@ import type { Member } from './membership/member.js'
 import { isInternalKey, isPresence, Kind } from './state/entry.js'
 import { isMapOrCounter } from './tables/store.js'
 
-/** The program's last writes in the own log. A stop and an exit ask whether another peer holds them. */
+/** Tracks the application's latest writes to the local log, so shutdown and exit can check that a peer has them. */
 export class LastWrites {
-  /** Prefixes of the keys and events that layers of the library write through the public methods. */
+  /** Prefixes of the keys and events that the library's layers write through the public API. */
   readonly layerPrefixes = new Set<string>()
-  /** Whether maps and counters go to a disk, so that their writes survive even if no peer receives them. */
+  /** Whether maps and counters are saved to disk, so that their writes survive even if no peer receives them. */
   areTablesSaved = false
   #anyVersion = 0
   #eventVersion = 0
@@ -19,37 +19,37 @@ export class LastWrites {
     return this.#anyVersion
   }
 
-  /** The same for the program's events. */
+  /** Version of the application's last event, or 0. */
   get eventVersion(): number {
     return this.#eventVersion
   }
 
-  /** The same for the writes that can count as lost. */
+  /** Version of the last write that can be reported as lost, or 0. */
   get losableVersion(): number {
     return this.#losableVersion
   }
 
-  /** The same for those among them that aren't saved to a disk. */
+  /** Like `losableVersion`, but excludes writes that are saved to disk. */
   get volatileVersion(): number {
     return this.#volatileVersion
   }
 
-  /** Whether all writes that other peers may lack go to a disk. */
+  /** Whether all writes that other peers may be missing are saved to disk. */
   get areAllSaved(): boolean {
     return this.areTablesSaved && this.#volatileVersion === 0
   }
 
-  /** Whether a key or an event belongs to a layer, and not to the program. */
+  /** Whether a key or an event belongs to a layer rather than the application. */
   isLayerKey(key: string): boolean {
     if (this.layerPrefixes.size > 0) for (const prefix of this.layerPrefixes) if (key.startsWith(prefix)) return true
     return false
   }
 
-  /** Call it for each new entry of the own log. */
+  /** Must be called for each new entry in the local log. */
   wrote(kind: Kind, key: string, version: number, now: number): void {
     if (kind > Kind.event || (kind < Kind.event && isInternalKey(key))) return
     this.#anyVersion = version
-    // Deletions, presence and the keys of layers matter only while the peer runs, so they never count as lost writes.
+    // Deletions, presence and layer keys matter only while the peer is running, so they are never reported as lost.
     if (kind === Kind.tombstone || isPresence(key) || this.isLayerKey(key)) return
     if (kind === Kind.event) this.#eventVersion = version
     this.#losableVersion = version
@@ -58,7 +58,7 @@ export class LastWrites {
     this.#volatileAt = now
   }
 
-  /** A new incarnation has numbered the log again, up to `version`. */
+  /** Called when a new incarnation has renumbered the log, which now ends at `version`. */
   renumbered(version: number): void {
     if (this.#anyVersion > 0) this.#anyVersion = version
     if (this.#eventVersion > 0) this.#eventVersion = version
@@ -66,20 +66,20 @@ export class LastWrites {
     if (this.#volatileVersion > 0) this.#volatileVersion = version
   }
 
-  /** A member that left after the write counts as a receiver, because a leaving member sends no confirmation. */
+  /** A member that left after the write is assumed to have it, because a leaving member sends no receipt. */
   areHeldBy({ replication, liveness, state }: Member): boolean {
     if (replication.ackedVersion >= this.#volatileVersion) return true
     return state === 'left' && liveness.stoppedAt >= this.#volatileAt
   }
 
-  /** The receipt of a member outlasts the member. */
+  /** Keeps a member's receipt in effect after the member is forgotten. */
   forgot(member: Member): void {
     if (!this.areHeldBy(member)) return
     if (this.#losableVersion === this.#volatileVersion) this.#losableVersion = 0
     this.#volatileVersion = 0
   }
 
-  /** The stop has reported what was lost, so the next incarnation does not report it again. */
+  /** Shutdown has already reported any lost writes, so this keeps the next incarnation from reporting them again. */
   left(): void {
     this.#eventVersion = this.#losableVersion = this.#volatileVersion = 0
   }

@@ -3,10 +3,10 @@ import type { Leaving } from './joining/leaving.js'
 import type { Member } from './membership/member.js'
 import { startKey, startLifetimeMs } from './state/start-key.js'
 
-/** What changes as a peer starts, runs and stops. `Gossip` shares it with its interfaces and its log listener. */
+/** A peer's lifecycle state, which `Gossip` shares with `view`, `seeds`, `connections` and its log listener. */
 export class RunState {
   running: Components | undefined
-  /** Set from the leave message until the peer has stopped. */
+  /** Set from when the leave message is written until the peer has stopped. */
   leaving: Leaving | undefined
   startedAt = 0
   /** The time of the latest call, for callbacks that are not passed the time. */
@@ -16,7 +16,7 @@ export class RunState {
     return this.running?.memberList.named(name)
   }
 
-  /** When a peer started, on the clock of `now`. Falls back on wall clocks if its log has no start time. */
+  /** When a peer started, on the same clock as `now`. Falls back on wall clocks if its log has no start time. */
   startOf(peer: string, now: number, log = this.member(peer)?.space): number {
     const published = log?.get(startKey, now)
     if (published !== undefined) return published.deadline - startLifetimeMs

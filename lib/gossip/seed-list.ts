@@ -1,7 +1,7 @@
 import type { SeedKind } from './joining/seeds.js'
 import type { RunState } from './run-state.js'
 
-/** Holds the seeds, which survive `leave` and `start`, and takes their look-ups. `joining/seeds.ts` dials them. */
+/** Stores the seeds, which survive `leave` and `start`, and receives lookup results. `joining/seeds.ts` dials them. */
 export class SeedList {
   readonly #run: RunState
   readonly #own: { readonly name: string }
@@ -22,7 +22,7 @@ export class SeedList {
     return this.#kinds
   }
 
-  /** Adds a seed, which is contacted until it answers. Returns false for a known seed and for the own address. */
+  /** Adds a seed, which is contacted until it responds. Returns false for a known seed or this peer's own address. */
   add(address: string, kind: SeedKind = 'given', now = this.#run.now): boolean {
     if (address === this.#own.name) return false
     const { running } = this.#run
@@ -33,17 +33,17 @@ export class SeedList {
     return known === undefined
   }
 
-  /** Announces, before the start, that {@link SeedList.list} will bring the addresses of a function. */
+  /** Called before `start` if a seed function will supply addresses through {@link SeedList.list}. */
   expectFunction(): void {
     this.#hasFunction = true
   }
 
-  /** Sets the addresses that a seed stands for, until `leave`. Addresses that are not live members are contacted. */
+  /** Sets the addresses that a seed resolves to, until `leave`. Those that aren't live members are contacted. */
   list(seed: string, addresses: readonly string[], now: number): void {
     this.#run.running?.seeds.list(seed, addresses, now)
   }
 
-  /** Whether a host name or the seed function has yet to list its addresses. */
+  /** Whether a hostname lookup or the seed function has yet to return its addresses. */
   set isLookingUp(isLookingUp: boolean) {
     if (this.#run.running !== undefined) this.#run.running.joining.isLookingUp = isLookingUp
   }

@@ -1,4 +1,4 @@
-/** The figures of one peer: its counters, and the totals of what it stores. */
+/** A peer's statistics: its counters and storage totals. */
 import type { Capabilities } from './capabilities.js'
 import type { GossipConfig } from './config.js'
 import type { ClassTraffic, TrafficClass } from './effect-queue.js'
@@ -9,39 +9,39 @@ import { startKey } from './state/start-key.js'
 
 /** Counters and gauges of one peer. */
 export interface GossipStats {
-  /** Messages and bytes sent, by class of traffic. */
+  /** Messages and bytes sent, by traffic class. */
   readonly sent: Readonly<Record<TrafficClass, Readonly<ClassTraffic>>>
-  /** Messages and bytes received, by class of traffic. */
+  /** Messages and bytes received, by traffic class. */
   readonly received: Readonly<Record<TrafficClass, Readonly<ClassTraffic>>>
   /** Messages dropped as malformed or from another cluster. */
   readonly rejected: number
-  /** Messages, sections and entries of kinds that only a later release knows. */
+  /** Messages, sections and entries of kinds that only a later release supports. */
   readonly unknown: number
-  /** Own updates that wait to be sent. */
+  /** Bytes of local updates waiting to be sent. */
   readonly pendingBytes: number
-  /** Rate that flow control allows for own updates. */
+  /** The send rate that flow control allows for local updates. */
   readonly bytesPerSecondMax: number
   /** How often `set` and `say` returned false, and how often they threw `ERR_OVERLOAD`. */
   readonly held: number
   readonly refused: number
   /**
-   * Age of the oldest own update that another peer lacked lately, or the longest time that a connection has left bytes
-   * unanswered, whichever is longer. 0: no peer lags behind.
+   * The age of the oldest local update that another peer was recently missing, or the longest time that a connection
+   * has been waiting for a response, whichever is greater. 0 if no peer is lagging.
    */
   readonly lagMs: number
-  /** Regular exchanges, repairs, and exchanges of both kinds without an answer. */
+  /** Regular exchanges, repairs, and exchanges of either kind that got no response. */
   readonly exchanges: { readonly regular: number; readonly pulled: number; readonly unanswered: number }
-  /** Suspected losses that are being looked into, and logs that are being pulled. */
+  /** The number of suspected losses being checked, plus the number of logs being pulled. */
   readonly differences: number
 }
 
-/** Totals of what one peer stores of its cluster. */
+/** Totals for the cluster state that one peer stores. */
 export interface GossipCensus {
   /** Peers by state, including this one. */
   readonly members: Readonly<Record<MemberState, number>>
   /** Highest suspicion level among the watched peers. */
   readonly phiMax: number
-  /** Own keys and events, and those of all other peers. */
+  /** Keys and events in the local log, and in all replicas. */
   readonly own: HeldAmount
   readonly others: HeldAmount
 }
