@@ -9,8 +9,8 @@ import type { Watchlist } from './watchlist.js'
 const reach = 16
 
 /**
- * Decides when this peer stands in for observers that are silent themselves. Peers fail together, as the processes of
- * one machine do. Some are then left with too few observers to confirm a suspicion, or with none.
+ * Decides when this peer stands in for observers that have gone silent. Correlated failures, such as losing every
+ * process on a machine, can leave a peer with too few observers to confirm a suspicion, or with none at all.
  */
 export class StandIn {
   readonly #config: GossipConfig
@@ -18,7 +18,7 @@ export class StandIn {
   readonly #turns: Turns
   readonly #heartbeats: Heartbeats
   readonly #watchlist: Watchlist
-  /** When to test the own network again, at the earliest. */
+  /** The earliest time for the next connectivity test. */
   #pausedUntil = -Infinity
   #awaitsEcho = false
   /** How much later than planned the echo was requested. */
@@ -38,7 +38,7 @@ export class StandIn {
     this.#watchlist = watchlist
   }
 
-  /** When to ask for an echo: once two watched members are overdue. */
+  /** When the connectivity test is due, which is once two watched members are overdue. */
   get dueAt(): number {
     if (this.#memberList.liveCount <= this.#watchlist.regular.length) return Infinity
     return Math.max(this.#pausedUntil, this.#twoOverdueAt)
@@ -49,10 +49,11 @@ export class StandIn {
   }
 
   /**
-   * Asks the own observers for an echo. Without one, this peer may be cut off itself, and must not suspect more.
+   * Tests connectivity by requesting an echo from this peer's observers. Until one arrives, this peer may be cut off
+   * itself, so it must not suspect additional members.
    *
-   * @param soonest the earliest time at which a timer for `dueAt` could have run this check. Any delay since then
-   * counts as silence of the further members, so that saving the timer does not slow down their detection.
+   * @param soonest the earliest time at which a timer for `dueAt` could have run this check. Any delay since then is
+   * added to the silence of the additional members, so that skipping the timer doesn't slow down failure detection.
    */
   check(soonest: number, now: number): void {
     if (now < this.dueAt) return
@@ -62,7 +63,7 @@ export class StandIn {
     for (const member of this.#heartbeats.observers) this.#heartbeats.ping(member, now)
   }
 
-  /** Handles an echo. Watches further members: the overdue ones may be their only observers. */
+  /** Handles an echo by watching additional members, because the overdue ones may be their only observers. */
   answered(now: number): void {
     const isNeeded = this.#awaitsEcho && now >= this.#twoOverdueAt
     this.#awaitsEcho = false
@@ -71,7 +72,7 @@ export class StandIn {
     for (const member of rings[0].preceding(self, reach)) this.#watchlist.watchTemporarily(member, now, this.#lateMs)
   }
 
-  /** Whether this peer is one of the first `count` after a suspect that are no suspects themselves. */
+  /** Whether this peer is among a suspect's first `count` successors on the ring, not counting other suspects. */
   isNeededFor(suspect: Member, count: number): boolean {
     const { rings, self } = this.#memberList
     return rings[0]
@@ -82,8 +83,8 @@ export class StandIn {
   }
 
   /**
-   * Whether a suspicion has lasted long enough for a stand-in to confirm it. The regular observers would not have been
-   * faster, so a stalled peer has the same time to refute it.
+   * Whether a suspicion is old enough for a stand-in to confirm it. A stand-in is no faster than the regular observers
+   * would have been, so a stalled peer has just as long to refute the suspicion.
    */
   canConfirm(suspectedAt: number, probedAt: number, now: number): boolean {
     const { heartbeatIntervalMs } = this.#config
@@ -91,7 +92,7 @@ export class StandIn {
   }
 }
 
-/** Time of the second oldest among the latest heartbeats of the members. */
+/** When the member that has been silent for the second-longest time was last heard from. */
 function secondSilentSince(members: readonly Member[]): number {
   let first = Infinity
   let second = Infinity

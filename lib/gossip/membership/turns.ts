@@ -3,16 +3,16 @@ import type { Suspicion } from './member-state/suspicion.js'
 import type { Member } from './member.js'
 import type { PhiAccrualDetector } from './phi.js'
 
-/** Observers take turns from this number on. */
+/** Observers take turns when there are at least this many. */
 const observersMin = 4
-/** The other observers of a silent member can be this many heartbeats ahead, if this one missed its last turn. */
+/** How many heartbeats ahead a silent member's other observers can be, if this peer missed its last turn. */
 const othersBeats = 3
-/** Its partners in exchanges can be this many ahead of a peer that is not one of its observers. */
+/** How many heartbeats a member's exchange partners can be ahead of a peer that isn't one of its observers. */
 const partnersBeats = 10
 
 /**
- * Lets observers take turns: each receives every second heartbeat, which halves the traffic of an idle cluster. All
- * that differs for the failure detector then is in this class.
+ * Lets observers take turns, so that each receives every other heartbeat. This halves the traffic of an idle cluster.
+ * All of the adjustments that this requires in the failure detector are in this class.
  */
 export class Turns {
   readonly #config: GossipConfig
@@ -31,12 +31,12 @@ export class Turns {
     if (!this.#areTaken) this.#current = 0
   }
 
-  /** The turn that receives the next heartbeat. */
+  /** Which of the two groups of observers receives the next heartbeat. */
   get current(): 0 | 1 {
     return this.#current
   }
 
-  /** The turn of the observer at this position. */
+  /** The group that the observer at this position belongs to. */
   of(position: number): 0 | 1 {
     return this.#areTaken && position % 2 === 1 ? 1 : 0
   }
@@ -47,34 +47,34 @@ export class Turns {
 
   // ---- for the observer
 
-  /** After this silence, a heartbeat is lost or late. */
+  /** How long a member can be silent before its heartbeat is considered lost or late. */
   get overdueMs(): number {
     return this.#config.heartbeatIntervalMs * (this.#areTaken ? 2.2 : 1.2)
   }
 
-  /** Observers that take turns begin to probe later, so they also suspect later. */
+  /** The extra delay before suspecting a member, because observers that take turns also start probing later. */
   get patienceMs(): number {
     return this.#areTaken ? this.#config.suspicionMinMs / 4 : 0
   }
 
-  /** Silence that counts for a member at once when it has left a request unanswered. */
+  /** How long a member is assumed to have been silent when a temporary watch starts, as after an unanswered request. */
   get headStartMs(): number {
     return this.#areTaken ? this.#config.heartbeatIntervalMs : 0
   }
 
-  /** Reports to a detector that the heartbeat has risen by `beats`. */
+  /** Tells a detector that the heartbeat has advanced by `beats`. */
   record(detector: PhiAccrualDetector, beats: number, now: number): void {
     if (this.#areTaken) detector.heartbeat(now, Math.min(4, beats), 2)
     else detector.heartbeat(now)
   }
 
-  /** The latest heartbeat that any peer can have of a silent member. That peer would ignore a lower suspicion. */
+  /** The highest heartbeat that any peer can have from a silent member. That peer would ignore a suspicion below it. */
   latestBeat(member: Member): number {
     if (!this.#areTaken) return member.beat
     return member.beat + (member.liveness.isWatchedTemporarily ? partnersBeats : othersBeats)
   }
 
-  /** Restarts the timeout if an observer with a later turn confirms: the silence began only after its heartbeat. */
+  /** Restarts the timeout if the confirming observer received a later heartbeat, since the silence started after it. */
   confirmed(suspicion: Readonly<Suspicion>, beat: number, now: number): void {
     if (!this.#areTaken || beat <= suspicion.latestBeat || beat > suspicion.beat + othersBeats) return
     suspicion.restart(beat, now - this.patienceMs)
