@@ -5,7 +5,7 @@ import type { MemberList } from '../membership/member-list.js'
 import type { Requests } from '../spread/requests.js'
 import type { TableReplication } from '../tables/replication.js'
 
-/** What joining and leaving use of a running peer. */
+/** The components of a running peer that joining and leaving depend on. */
 export interface JoinDeps {
   readonly config: GossipConfig
   readonly memberList: MemberList

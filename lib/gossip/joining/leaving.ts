@@ -6,14 +6,14 @@ import type { Joining } from './joining.js'
 import type { Seeds } from './seeds.js'
 import type { JoinDeps } from './deps.js'
 
-/** A peer is asked again after this time. It doubles up to `askAgainMsMax`. */
+/** The initial retry delay for requests to a peer. It doubles up to `askAgainMsMax`. */
 const askAgainMs = 20
 const askAgainMsMax = 250
-/** After this much silence a peer is asked over a connection, because a refused dial shows that it has stopped. */
+/** A peer that is silent for this long is asked over a connection, because a refused dial shows that it has stopped. */
 const silentMs = 100
 /** How long to wait for a peer that lacks only the leave message. */
 const leaveMs = 1_000
-/** Most addresses that are dialled in search of a peer that can take the last copy of the state. */
+/** The maximum number of addresses to dial when looking for a peer to take over the last copy of the state. */
 const triedMax = 64
 
 interface Question {
@@ -22,27 +22,27 @@ interface Question {
   pauseMs: number
   hasAnswered: boolean
   hasOffered: boolean
-  /** Whether the member was live at some time since the leave. */
+  /** Whether the member has been live at any point since this peer started leaving. */
   wasLive: boolean
 }
 
 type Deps = Pick<JoinDeps, 'memberList' | 'requests' | 'tables'> &
   Readonly<{ exchanges: Exchanges; joining: Joining; seeds: Seeds; former: FormerMembers }>
 
-/** What the peer held when it began to leave. */
+/** The data that the peer had when it started leaving. */
 interface Holdings {
-  /** Version of the last write of the user; 0: there is none. */
+  /** The version of the application's last write, or 0 if there is none. */
   readonly writtenVersion: number
   readonly hasTables: boolean
 }
 
 /**
  * Keeps a peer running after its leave message, until all live peers have confirmed its whole log. The message is the
- * last entry, so a peer that has it has all writes too. Then each peer confirms the shared tables, which may hold
- * entries that no other peer has.
+ * last entry, so a peer that has it also has every write. Each peer then confirms the shared tables, which may contain
+ * entries that only the leaving peer has.
  *
- * A peer that falls silent meanwhile is not waited for if another peer has confirmed, and so can pass the log on.
- * Before this peer discards the last copy, it dials the addresses that it knows: a peer may just have started there.
+ * It doesn't wait for a peer that goes silent, provided that another peer has confirmed the log and can pass it on.
+ * Before discarding the last copy of the state, it dials its known addresses in case a peer has just started there.
  */
 export class Leaving {
   readonly #deps: Deps
@@ -51,7 +51,7 @@ export class Leaving {
   readonly #until: number
   /** The members that have not confirmed everything. */
   readonly #questions = new Map<Member, Question>()
-  /** The addresses that were dialled for the last copy and have not failed, and until when they may answer. */
+  /** The addresses that were dialed to hand off the last copy and are still pending, and their response deadline. */
   #tried: { readonly addresses: Set<string>; readonly until: number } | undefined
   #nextCheck = -Infinity
   /** The peers that may lack writes; undefined while this peer waits. */
@@ -82,17 +82,17 @@ export class Leaving {
     return this.#nextCheck
   }
 
-  /** An address cannot be reached. */
+  /** Called when an address is unreachable. */
   failed(address: string): void {
     this.#tried?.addresses.delete(address)
   }
 
-  /** A connection has ended, and may have taken the dial with it. Only a new one shows whether a peer is there. */
+  /** Redials when a connection closes: the request may be lost, and only a new dial shows whether a peer is there. */
   closed(address: string, now: number): void {
     if (this.#unconfirmed === undefined && this.#tried?.addresses.has(address)) this.#deps.requests.dial(address, now)
   }
 
-  /** Called when a member has reported how much of the own log it holds. It was asked at `address`. */
+  /** Called when a member sends a receipt for the local log. `address` is where the request was sent. */
   answered(member: Member, address: string): void {
     this.#tried?.addresses.delete(member.name)
     this.#tried?.addresses.delete(address)
@@ -100,7 +100,7 @@ export class Leaving {
     if (question !== undefined) question.hasAnswered = true
   }
 
-  /** Schedules a check, because an answer, a death or a new member may have changed which peers must confirm. */
+  /** Schedules a check, because a response, a death or a new member may have changed which peers must confirm. */
   changed(now: number): void {
     if (this.#unconfirmed === undefined) this.#nextCheck = Math.min(this.#nextCheck, now)
   }
@@ -115,7 +115,7 @@ export class Leaving {
       isKept ||= member.isLive && !this.#lacksWrites(member)
       if (member.isLive) this.#add(member, now)
     }
-    // No peer is live, so the stopped members are asked too: a member that was declared dead may still run.
+    // With no live peers, ask the stopped members too, because one that was declared dead may still be running.
     if (!isKept && memberList.liveCount === 0) for (const member of memberList.stopped) this.#add(member, now)
     for (const member of this.#questions.keys()) if (this.#isSettled(member)) this.#questions.delete(member)
     const politeUntil = this.#since + leaveMs
@@ -129,7 +129,7 @@ export class Leaving {
     } else this.#nextCheck = Math.min(this.#until, this.#ask(now), now < politeUntil ? politeUntil : Infinity)
   }
 
-  /** Dials the known addresses once. Returns whether a peer may still answer. */
+  /** Dials the known addresses once. Returns whether a peer may still respond. */
   #seeksSuccessor(now: number): boolean {
     const { seeds, former, requests, joining } = this.#deps
     if (this.#tried === undefined) {
@@ -164,7 +164,7 @@ export class Leaving {
     return member.replication.ackedVersion >= this.#deps.memberList.self.maxVersion
   }
 
-  /** Whether a member has confirmed everything, or has ended for certain. */
+  /** Whether a member has confirmed everything, or has definitely stopped. */
   #isSettled(member: Member): boolean {
     const { memberList } = this.#deps
     if (memberList.named(member.name) !== member) return true
@@ -172,7 +172,7 @@ export class Leaving {
     return member.state === 'left' || (member.state === 'dead' && member.liveness.wasRefused)
   }
 
-  /** Sends the questions that are due, and returns when to ask next. */
+  /** Sends the requests that are due, and returns when to send the next ones. */
   #ask(now: number): number {
     let next = now + askAgainMsMax
     const isOpen = ({ firstAt, hasAnswered }: Question): boolean => !hasAnswered && firstAt <= now
@@ -187,7 +187,7 @@ export class Leaving {
       if (now >= question.dueAt || (offers && !question.hasOffered)) {
         const overConnection = !question.hasAnswered && now >= question.firstAt + silentMs
         if (offers) this.#deps.tables.handOver(member, overConnection)
-        // A receipt also shows that the member still runs while it fetches the tables.
+        // A receipt also shows that the member is still running while it fetches the tables.
         if (!offers || question.hasOffered)
           this.#deps.requests.askForReceipt(member, overConnection ? 'stream' : 'datagram', now)
         question.hasOffered = offers

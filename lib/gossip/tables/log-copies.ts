@@ -7,41 +7,41 @@ import type { TableStore } from './store.js'
 import { State, type Reading, type Table } from './table.js'
 import { compareRecords, type RecordRange } from './winner.js'
 
-/** Time that a record has to arrive in a log before it is copied, and between two passes. */
+/** How long to wait for a record to show up in a log before copying it, and the interval between passes. */
 const settleMs = 500
 const turnMs = 2_000
-/** For so long a newcomer that has asked for logs counts, although it is no member yet. */
+/** How long logs keep their records for a joining peer that has requested logs but isn't a member yet. */
 const strangerMs = 10_000
 
-/** The own log, as {@link LogCopies} changes it. */
+/** The operations that {@link LogCopies} performs on the local log. */
 export interface OwnLog {
   /** Writes a copy. Returns false if there is no room for it. */
   copy(stored: string, record: Uint8Array, deadline: number, now: number): boolean
   withdraw(stored: string, now: number): void
-  /** Largest record. */
+  /** The maximum size of a record. */
   readonly maxValueBytes: number
 }
 
 /**
- * Keeps all entries in the logs of live peers, for as long as a peer of release 1.1.0 lives. That reads only logs.
+ * Keeps every table entry in a live peer's log while a peer is running release 1.1.0, which reads only logs.
  *
- * - An entry that no live log holds is copied to the own one. The hash of its key says whose turn it is.
- * - An own record is withdrawn when a live log has a later one, or the same one under a lower name.
+ * - An entry that isn't in any live peer's log is copied to the local log. The key's hash decides which peer does this.
+ * - A local record is withdrawn if another live log has a newer one, or has the same one and its owner's name is lower.
  */
 export class LogCopies {
-  /** Until when a newcomer counts that has asked for logs. */
+  /** Logs keep their records until this time for a joining peer that has requested logs. */
   strangerUntil = -Infinity
   readonly #store: TableStore
   readonly #memberList: MemberList
   readonly #own: OwnLog
   #pass: Iterator<undefined> | undefined
   #passAt = Infinity
-  /** Number of passes since the last change; it rotates the turns. */
+  /** The number of passes since the last change. It rotates the responsibility for each key among the peers. */
   #passes = 0
-  /** Keys whose record in the own log may have been replaced. Bounded by that log. */
+  /** Keys whose record in the local log may have been superseded. Bounded by the size of that log. */
   readonly #replaced = new Map<string, Table>()
   #replacedAt = Infinity
-  /** As of the latest tick: the result of {@link LogCopies.areKept}, and the time. */
+  /** The result of {@link LogCopies.areKept} and the current time, both as of the latest tick. */
   #isKeeping = false
   #now = 0
 
@@ -64,26 +64,26 @@ export class LogCopies {
     )
   }
 
-  /** Whether a live peer merges its tables from logs. The first release has no tables. */
+  /** Whether a live peer builds its tables from logs. This excludes release 1.0.0, which has no tables. */
   get areNeeded(): boolean {
     return this.#memberList.members().some((member) => member.isLive && member.capabilities && readsOnlyLogs(member))
   }
 
-  /** The members have changed, or entries have come that no log has carried. */
+  /** Schedules a pass, because the membership changed or entries arrived outside of any log. */
   review(now: number): void {
     if (this.#store.isEmpty) return
     if (this.#passAt === Infinity && this.#pass === undefined) this.#passes = 0
     this.#passAt = Math.min(this.#passAt, now + settleMs)
   }
 
-  /** Copies all at once: such a peer is about to get the list of logs, or this one leaves. */
+  /** Makes all copies immediately, because a 1.1.0 peer is about to get the log list or this peer is leaving. */
   copyAll(now: number): void {
     this.strangerUntil = now + strangerMs
     const live = this.#live()
     for (const table of this.#store.all()) for (const row of table.rows()) this.#examine(table, row, live, 'copy', now)
   }
 
-  /** A key has another write. */
+  /** Called when a new write to a key has been merged. */
   merged(table: Table, row: number, now: number): void {
     const { space } = this.#memberList.self
     if (space?.sharedBytes === 0 || !this.#isKeeping) return
@@ -112,7 +112,7 @@ export class LogCopies {
     if (this.#pass?.next().done === true) this.#pass = undefined
   }
 
-  /** Examines all entries, some in each tick. */
+  /** Examines all entries, spreading the work over several ticks. */
   *#walk(): Generator<undefined> {
     const turn = this.#passes++
     let left = 0
@@ -145,7 +145,7 @@ export class LogCopies {
       .sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
-  /** Applies both rules to a row. Returns false if it still needs a copy. */
+  /** Applies the two rules in the class comment to a row. Returns false if the row still needs a copy. */
   #examine(table: Table, row: number, live: readonly Member[], task: 'copy' | 'check', now: number): boolean {
     const stored = table.prefix + table.keyAt(row)
     const reading = table.at(row)
@@ -159,7 +159,7 @@ export class LogCopies {
       if (carrier !== self && recordIn(self) !== undefined) this.#own.withdraw(stored, now)
       return true
     }
-    // Such a peer ends an expired value itself. It needs the end only against a record that it still reads.
+    // A 1.1.0 peer expires values on its own. It needs the deletion only to override a record that is still in a log.
     const isIdle = reading.state === State.ended && this.#memberList.members().every((member) => !recordIn(member))
     if (isIdle || reading.deadline <= now) return true
     return task === 'copy' && this.#own.copy(stored, this.#copyOf(reading), reading.deadline, now)
@@ -174,12 +174,12 @@ export class LogCopies {
   }
 }
 
-/** Whether a member cannot repair tables. That is assumed until its announcement has arrived. */
+/** Whether a member doesn't support table repair. This is assumed until its capabilities are known. */
 export function readsOnlyLogs(member: Member): boolean {
   return member.capabilities?.additions.has('tables') !== true
 }
 
-/** Whether the record in a log is a certain write. */
+/** Whether a record from a log is the same write as `record`, or a copy of it. */
 function isSame(logged: Uint8Array | undefined, record: Uint8Array): boolean {
   if (logged === undefined || !isRecord(logged) || stampOf(logged) !== stampOf(record)) return false
   const original = (flagsOf(logged) & Flag.origin) === 0 ? logged : readCopy(logged)?.record

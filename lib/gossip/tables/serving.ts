@@ -8,11 +8,11 @@ import type { TableStore } from './store.js'
 import { EntryWriter, type RowTest } from './stream.js'
 import { bucketCount, Buckets } from './sums.js'
 
-/** Longest accepted list of fingerprints. */
+/** The maximum accepted size of a fingerprint list. */
 const heldBytesMax = 16 << 20
-/** A repair without any progress for so long has lost its receiver. */
+/** A repair that makes no progress for this long is assumed to have lost its receiver. */
 const staleMs = 30_000
-/** Looking at so many rows, or sending so many bytes, counts as a step. */
+/** Scanning this many rows, or sending this many bytes, is one step of a slice. */
 const rowsPerStep = 8
 const bytesPerStep = 128
 
@@ -25,23 +25,23 @@ interface Repair {
   entries: EntryWriter | undefined
   backlogBytes: number
   activeAt: number
-  /** Whether its next part waits in the slices. */
+  /** Whether a task to send its next part is queued in `#slices`. */
   isScheduled: boolean
 }
 
-/** The source's side of repairs: sends other peers the entries that they lack, as fast as each connection drains. */
+/** The source's side of table repair. Sends peers the entries they are missing, as fast as each connection drains. */
 export class Serving {
   readonly #store: TableStore
   readonly #outbox: Outbox
   readonly #isInLog: RowTest
-  /** By name of the receiver. At most `transfersMax`. */
+  /** Keyed by the receiver's name. Limited to `transfersMax`. */
   readonly #repairs = new Map<string, Repair>()
   readonly #writer = new Writer()
-  /** Not those of the store: a receiver would give up while it waits behind a large removal. */
+  /** Separate from the store's slices, where a receiver would time out while waiting behind a large removal. */
   readonly #slices = new Slices()
   #now = 0
 
-  /** `isInLog`: whether the log of its writer still brings an entry to the peers that lack it. */
+  /** `isInLog` tests whether the writer's log will still deliver an entry to the peers that are missing it. */
   constructor(store: TableStore, outbox: Outbox, isInLog: RowTest) {
     this.#isInLog = isInLog
     this.#store = store
@@ -110,7 +110,7 @@ export class Serving {
     this.#schedule(repair)
   }
 
-  /** Sends more if the backlog of the connection allows it. */
+  /** Sends more if the connection's backlog allows it. */
   pump(peer: string, backlogBytes: number, now: number): void {
     const repair = this.#repairs.get(peer)
     if (repair?.entries === undefined) return
@@ -120,7 +120,7 @@ export class Serving {
     this.#schedule(repair)
   }
 
-  /** Each part is a task, so the receivers take turns. */
+  /** Each part is sent in a separate task, so that the receivers take turns. */
   #schedule(repair: Repair): void {
     if (repair.isScheduled || !this.#canSend(repair)) return
     repair.isScheduled = true
@@ -143,14 +143,14 @@ export class Serving {
       repair.backlogBytes += bytes
       repair.activeAt = this.#now
       if (sender.isIdle && entries.isDone) this.stop(repair.peer)
-      // A batch states how long its entries last, so it is written and sent at once. Its steps are counted afterwards.
+      // A batch contains its entries' remaining TTLs, so it is encoded and sent without yielding. Count its steps now.
       for (let steps = rows / rowsPerStep + bytes / bytesPerStep; steps >= 1; steps--) yield
     }
     repair.isScheduled = false
     this.#schedule(repair)
   }
 
-  /** Ends a repair, by default the running one. Its receiver asks again if it still wants the entries. */
+  /** Aborts a repair, by default the one in progress. The receiver retries if it still needs the entries. */
   refuse(peer: string, number = this.#repairs.get(peer)?.number): void {
     this.stop(peer)
     if (number !== undefined) this.#outbox.stream('repair', peer, [beginStep(this.#outbox, Step.busy, number).take()])

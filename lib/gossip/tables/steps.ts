@@ -3,34 +3,34 @@ import { Message } from '../wire/message.js'
 import type { Outbox } from '../spread/outbox.js'
 
 /**
- * The steps of a repair, as numbered on the wire. The receiver begins it, and each step names its number.
+ * The steps of a table repair, as numbered on the wire. The receiver initiates, and each step has the repair's number.
  *
  *     receiver                       source
- *       groups   ──────────────▶     the sums of 64 groups
- *                ◀──────────────     buckets   the sums of the buckets of those that differ
- *       held     ──────────────▶     the buckets that differ, and its fingerprints there
- *                ◀──────────────     entries   all others of these buckets; or `busy`
+ *       groups   ──────────────▶     the checksums of the 64 groups
+ *                ◀──────────────     buckets   the bucket checksums of the groups that differ
+ *       held     ──────────────▶     the buckets that differ, and the receiver's fingerprints in them
+ *                ◀──────────────     entries   all other entries in those buckets; or `busy`
  *
- * Unless `held` asks for it, the source leaves out what a log still brings: a log keeps the order of its writer.
+ * Unless `held` requests them, the source skips entries that a log will still deliver, since logs preserve write order.
  *
- * A receiver without entries begins with `held`. A peer that may have more than another one sends it an `offer` with
- * its sums. If it leaves, it waits for `holds`.
+ * An empty receiver starts with `held`. A peer that may have entries that another is missing sends it an `offer` with
+ * its checksum. If the sender is leaving, it then waits for `holds`.
  */
 export const Step = { groups: 1, buckets: 2, held: 3, entries: 4, busy: 5, offer: 6, holds: 7 } as const
 
 export type Step = (typeof Step)[keyof typeof Step]
 
 /**
- * What `held` asks for: only what no log still brings, or that too. `all`, of the addition `pulls`: the receiver has no
- * entries, so tables that fit `firstRoundBytes` are sent whole.
+ * What `held` requests. `outsideLogs` skips entries that a log will still deliver, and `buckets` includes them. `all`
+ * (`pulls` extension) also says that the receiver is empty, so tables that fit in `firstRoundBytes` are sent whole.
  */
 export const Scope = { outsideLogs: 0, buckets: 1, all: 2 } as const
 export const firstRoundBytes = 64 << 10
 
-/** Most bytes in one message: below the lowest `maxFrameBytes`, and frames of this size keep their order. */
+/** The maximum size of a part. It is below the lowest `maxFrameBytes`, and frames of this size stay in order. */
 export const partBytes = 60 << 10
 
-/** Begins a message. Take its bytes before the next one. */
+/** Starts a message. Take its bytes from the writer before starting the next one. */
 export function beginStep(outbox: Outbox, step: Step, number: number): Writer {
   const writer = outbox.begin(Message.table)
   writer.u8(step)
@@ -76,7 +76,7 @@ export class PartSender {
   }
 }
 
-/** Joins parts to batches. */
+/** Reassembles parts into batches. */
 export class PartReceiver {
   readonly #bytesMax: number
   #count = 0
@@ -86,7 +86,7 @@ export class PartReceiver {
     this.#bytesMax = bytesMax
   }
 
-  /** Returns a batch once it is whole, and `lost` if a part is missing: its connection was replaced. */
+  /** Returns a batch once it is complete, or `lost` if a part is missing because the connection was replaced. */
   receive(reader: Reader): Reader | 'lost' | undefined {
     if (reader.varint() !== this.#count++) return 'lost'
     const isLast = reader.u8() === 0

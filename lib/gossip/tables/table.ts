@@ -17,15 +17,15 @@ import { cell, RowColumns } from './row-columns.js'
 import { mix, type Sums } from './sums.js'
 import { compareWrites, type Contender, type RecordRange } from './winner.js'
 
-/** How long deletions hold by default. */
+/** How long deletions are kept by default. */
 const deletionMsDefault = 24 * 3_600_000
 
-/** What an entry is. `ended`: a deletion that stands for an expired value, and hides no value that is known to last. */
+/** An entry's state. `ended` is a deletion left by an expired value that hides no value known to outlast it. */
 export const State = { value: 0, deleted: 1, ended: 2 } as const
 
 export type State = (typeof State)[keyof typeof State]
 
-/** A write, as ranges of bytes. Its record has no origin. */
+/** A write, as byte ranges. Its record has no origin field. */
 export interface Write {
   key: Uint8Array
   keyStart: number
@@ -34,9 +34,9 @@ export interface Write {
   start: number
   end: number
   author: Author
-  /** The part of the write's proof that follows the author's credential. */
+  /** The rest of the write's proof, after the author's credential. */
   proof: Uint8Array | undefined
-  /** When the value expires, or the deletion is forgotten; Infinity: never. */
+  /** When the value expires or the deletion is forgotten. Infinity means never. */
   deadline: number
   isEnd: boolean
 }
@@ -44,54 +44,54 @@ export interface Write {
 /** The winning write of a key. */
 export interface Reading {
   readonly record: Uint8Array
-  /** When the write expires, on the clock of `now`; Infinity: never. */
+  /** When the write expires, on the same clock as `now`. Infinity means never. */
   readonly deadline: number
   readonly state: State
   readonly author: Author
   readonly proof: Uint8Array | undefined
 }
 
-/** What the tables of a peer have in common. */
+/** The dependencies that all of a peer's tables share. */
 export interface TableDeps {
   readonly expiry: Expiry
   readonly hashSeed: number
   readonly isSigned: boolean
-  /** Takes the rows of small tables. */
+  /** Stores the rows of small tables. */
   pool: RowPool
   readonly authors: Authors
   readonly sums: Sums
   /** Size of all entries, by state. */
   readonly bytes: [number, number, number]
-  /** Called when a row holds a new write. `former`: the replaced record, if that was a value. */
+  /** Called when a row gets a new write. `former` is the replaced record, if that was a value. */
   changed(table: Table, row: number, former: RecordRange | undefined): void
 }
 
 /**
- * One shared table: a map or a counter. For each key it holds the winning write (`winner.ts`), whatever became of its
- * writer. Merging is the same for a write of this peer, from a log and from a repair, in any order.
+ * One shared table: a map or a counter. It keeps the winning write (`winner.ts`) for each key, even if the writer is
+ * gone. Local writes, log records and repaired entries are all merged the same way, and their order doesn't matter.
  *
- * A small table has its rows in a pool (`few-keys.ts`), a large one in columns of its own. The number of any row can
- * change when a key is added or removed, and in slices. An iteration of `rows` follows that.
+ * A small table stores its rows in a pool (`few-keys.ts`), while a large one has its own columns. Any row can be
+ * renumbered when a key is added or removed, or when a slice runs. Iterators from `rows` stay valid when that happens.
  */
 export class Table implements TimerOwner {
   /** The prefix of the table's keys in a log: a NUL, a letter for its kind, its name, a NUL. */
   readonly prefix: string
-  /** Numbers the keys. Only the table may change it. */
+  /** Maps keys to row numbers. Only the table may modify it. */
   index: FewKeys | KeyIndex
   /** Number of keys with a value. */
   size = 0
-  /** Rises with each change, so that a result computed from all keys can be kept. */
+  /** Incremented on every change, so that a result computed from all keys can be cached. */
   changes = 0
   /** How long this peer remembers an expiry. Its deletions last as long, unless `persistShared` extends them. */
   deletionMs = deletionMsDefault
   /** Whether the store keeps the table when it is empty. */
   isPermanent = false
-  /** Highest stamp of the deletions that were forgotten. Later writes must be above it. */
+  /** The highest timestamp of any forgotten deletion. Later writes must have a higher one. */
   floor = 0
-  /** No deletion ends before this time. */
+  /** No deletion expires before this time. */
   sweepAt = Infinity
   changesUntilCheck = 0
-  /** The next `sweepAt`: the first end among the deletions that the latest sweep has kept, or that were made since. */
+  /** The next `sweepAt`: the earliest deadline of the deletions that the latest sweep kept or that were added since. */
   #nextSweepAt = Infinity
   readonly #deps: TableDeps
   readonly #seed: number
@@ -109,7 +109,7 @@ export class Table implements TimerOwner {
     return this.prefix.slice(2, -1)
   }
 
-  /** Whether records with the flag `deleted` count as values, as in the table of deletions of believed keys. */
+  /** Whether records with the `deleted` flag are treated as values, as in the table of believed-key deletions. */
   get #holdsMarks(): boolean {
     return this.prefix[1] === 'B'
   }
@@ -137,12 +137,12 @@ export class Table implements TimerOwner {
     return row >= 0 && this.#hasValue(row, now) ? this.at(row) : undefined
   }
 
-  /** The keys with a value. As with a Map, the table may change meanwhile. */
+  /** The keys that have a value. As with a Map, the table may be modified during iteration. */
   *keys(now: number): IterableIterator<string> {
     for (const row of this.rows()) if (this.#hasValue(row, now)) yield this.keyAt(row)
   }
 
-  /** Yields each key with a value, and undefined for each deletion. Keys that are added meanwhile are left out. */
+  /** Yields each key that has a value, and undefined for each deletion. Skips keys that are added during iteration. */
   *walkKeys(now: number): Iterable<string | undefined> {
     for (const row of rowsOf(this, { withLater: false })) yield this.#hasValue(row, now) ? this.keyAt(row) : undefined
   }
@@ -176,7 +176,7 @@ export class Table implements TimerOwner {
     this.index.writeKey(row, writer)
   }
 
-  /** Writes the record of a row with its length, and in a signed table its proof. Allocates no object. */
+  /** Writes a row's length-prefixed record, followed by its proof if the table is signed. Allocates no objects. */
   writeRecord(row: number, writer: Writer): void {
     this.#columns.heap.point(pointer, row)
     const { chunk, offset, length } = pointer
@@ -206,7 +206,7 @@ export class Table implements TimerOwner {
     return stampOf(pointer.chunk?.bytes as Uint8Array, pointer.offset)
   }
 
-  /** What a row counts towards the limits. */
+  /** The number of bytes that a row counts toward the size limits. */
   bytesAt(row: number): number {
     this.#columns.heap.point(pointer, row)
     return entryOverheadBytes + this.index.keyBytesAt(row) + valueLength(pointer)
@@ -265,7 +265,7 @@ export class Table implements TimerOwner {
     return isEnd ? State.ended : State.deleted
   }
 
-  /** The deletion that an expired value leaves, so that no earlier value returns. */
+  /** The deletion that replaces an expired value, so that an older value can't reappear. */
   #endOf(write: Write): Write {
     const source = endOf(write.source, write.start)
     const isEnd = (flagsOf(write.source, write.start) & Flag.lasting) === 0
@@ -281,7 +281,7 @@ export class Table implements TimerOwner {
     this.#deps.authors.release(author)
   }
 
-  /** Fills a row that holds nothing. */
+  /** Fills an empty row. */
   #put(row: number, write: Write, keyHash: number): void {
     const { source, start, end, proof, deadline } = write
     const { authors, expiry, isSigned, sums, bytes } = this.#deps
@@ -321,21 +321,21 @@ export class Table implements TimerOwner {
     if (timer !== undefined) this.#deps.expiry.cancel(timer)
   }
 
-  /** The write of a row, to be stored again in another form. */
+  /** Converts a row back to a write, so that it can be modified and stored again. */
   #writeAt(row: number): Write {
     const { record, deadline, state, author, proof } = this.at(row)
     const key = encodeText(this.keyAt(row))
     return { ...wholeWrite(key, record, author, deadline), proof, isEnd: state === State.ended }
   }
 
-  /** Moves all writes of `former` to `author`, for the writes that the peer made before it had a name. */
+  /** Reassigns all writes from `former` to `author`. Used for writes that the peer made before it had a name. */
   reassign(former: Author, author: Author): void {
     for (const row of this.rows()) {
       if (this.authorAt(row) === former) this.#replace(row, { ...this.#writeAt(row), author })
     }
   }
 
-  /** If the table holds this very write, keeps it at least until `deadline`. */
+  /** If the table has this exact write, keeps it at least until `deadline`. */
   prolong(write: Write, deadline: number): void {
     const row = this.find(decodeText(write.key, write.keyStart, write.keyEnd))
     if (row < 0 || this.deadlineAt(row) >= deadline || compareWrites(write, this.#contenderAt(row)) !== 0) return
@@ -343,7 +343,7 @@ export class Table implements TimerOwner {
     if (this.stateAt(row) !== State.value) this.#deps.changed(this, row, undefined)
   }
 
-  /** The lifetime of a value has ended. */
+  /** Called when a value's TTL expires. */
   expire({ row }: Timer): void {
     this.changes++
     if (this.#holdsMarks) return this.#remove(row)
@@ -352,7 +352,7 @@ export class Table implements TimerOwner {
     this.#deps.changed(this, row, former)
   }
 
-  /** Forgets the deletions that have ended, and those that `picks` picks. Two sweeps must not overlap. */
+  /** Removes the deletions that have expired, and those that `picks` selects. Sweeps must not overlap. */
   *sweep(now: number, picks: (row: number) => boolean = () => false): Steps {
     this.#nextSweepAt = Infinity
     for (const row of this.rows()) {
@@ -363,7 +363,7 @@ export class Table implements TimerOwner {
       if (goes || endsStep(row)) yield
     }
     this.sweepAt = this.#nextSweepAt
-    // The compaction of the index waits in the slices, and must come first.
+    // Queue the shrink behind the index compaction, which is waiting for a slice and must run first.
     if (this.#isOversized && !this.isEmpty) this.#deps.expiry.slices.append(() => this.#shrink())
   }
 
@@ -374,9 +374,9 @@ export class Table implements TimerOwner {
     changed(this)
   }
 
-  // ---- the two forms
+  // ---- small and large forms
 
-  /** Moves a small table from a former pool to the present one. */
+  /** Moves a small table from an old pool to the current one. */
   changePool(): void {
     if (this.index instanceof FewKeys && this.#columns !== this.#deps.pool) this.#move(this.index.size)
   }
@@ -385,12 +385,12 @@ export class Table implements TimerOwner {
     if (this.#isOversized && !(this.index as KeyIndex).isCompacting) this.#move(this.index.size)
   }
 
-  /** Whether the table should return to the small form. The margin keeps it from moving to and fro at each sweep. */
+  /** Whether the table should return to the small form. The margin keeps it from switching forms on every sweep. */
   get #isOversized(): boolean {
     return this.index instanceof KeyIndex && this.index.size <= (3 / 4) * thresholds.fewKeysMax
   }
 
-  /** Moves all rows to a new range of the pool with room for `capacity` keys; for Infinity, to the large form. */
+  /** Moves all rows to a new pool range with room for `capacity` keys, or to the large form if that is Infinity. */
   #move(capacity: number): void {
     const { pool, isSigned, hashSeed, expiry } = this.#deps
     const isSmall = capacity !== Infinity
@@ -426,7 +426,7 @@ export function wholeWrite(key: Uint8Array, source: Uint8Array, author: Author, 
   return { key, keyStart: 0, keyEnd, source, start: 0, end, author, proof: undefined, deadline, isEnd: false }
 }
 
-/** A record in the stored form of signed tables. The result is valid until the next call. */
+/** Encodes a record the way signed tables store it. The result is valid until the next call. */
 function withProof(source: Uint8Array, start: number, end: number, proof: Uint8Array | undefined): BorrowedBytes {
   const length = (proof?.length ?? 0) + tailLengthBytes
   scratch.raw(source, start, end)
