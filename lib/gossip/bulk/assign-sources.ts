@@ -1,12 +1,12 @@
-/** Which source is asked for which log. */
+/** Decides which source to pull each log from. */
 import type { Member } from '../membership/member.js'
 import type { LogPosition } from '../state/resync.js'
 import { listedLogsMax, type Reassembler } from '../wire/pull.js'
 import type { PullWindow } from './window.js'
 
-/** A pull names one log for so many bytes of its window, so that the lists stay small beside the content. */
+/** A pull lists one log per this many bytes of its window, to keep the list small compared with the content. */
 const bytesPerLog = 256
-/** Another source would begin a large value again, so it must be this many times faster. */
+/** Switching sources restarts a large value, so the new source must be this many times faster. */
 const restartGain = 2
 
 /** A peer that has offered logs. */
@@ -33,13 +33,13 @@ export interface OpenPull {
 /** A log that is being pulled. */
 export interface WantedLog {
   readonly offers: Map<PullSource, LogPosition>
-  /** Highest offered version. Beyond it, broadcasts and small repairs are faster. */
+  /** The highest offered version. Later entries arrive faster through broadcasts and small repairs. */
   until: number
-  /** Highest version that was offered with many records of tables; 0: none. */
+  /** The highest version that was offered with many table records, or 0 if there is none. */
   recordsUntil: number
-  /** The highest number of events that a source has reported. */
+  /** The highest event count that any source has reported. */
   eventCount: number
-  /** Whether a source reports the log's owner as stopped, so that the log grows no more. */
+  /** Whether a source has reported the log's owner as stopped, in which case the log no longer grows. */
   hasEnded: boolean
   isRequested: boolean
   /** The source of the latest entries. */
@@ -47,13 +47,13 @@ export interface WantedLog {
 }
 
 interface Limits {
-  /** How many further pulls may begin. */
+  /** How many additional pulls may start. */
   readonly pulls: number
-  /** Whether a source whose speed is unknown goes before the fastest one. */
+  /** Whether to try a source of unknown speed in preference to the fastest one. */
   readonly mayTry: boolean
 }
 
-/** Spreads the logs that are not asked for over the idle sources, the fastest first. */
+/** Distributes the logs that haven't been requested across the idle sources, fastest first. */
 export function assignSources(logs: ReadonlyMap<Member, WantedLog>, limits: Limits): Map<PullSource, Member[]> {
   const assigned = new Map<PullSource, Member[]>()
   const countOf = (source: PullSource): number => assigned.get(source)?.length ?? 0
@@ -68,7 +68,7 @@ export function assignSources(logs: ReadonlyMap<Member, WantedLog>, limits: Limi
   const holders = new Set<PullSource>()
   const open: { log: Member; sources: PullSource[]; holder: PullSource | undefined }[] = []
   for (const [log, { offers, latest, isRequested }] of logs) {
-    // In a resync, another source may have collected more tombstones, and would begin the log again.
+    // A resync stays with its source, because another one may have collected more tombstones and would restart it.
     const isBound = latest !== undefined && offers.has(latest) && log.maxVersion < log.gcVersion
     const sources = isBound ? [latest] : [...offers.keys()]
     const holder = holderOf(log, sources)
@@ -90,7 +90,7 @@ export function assignSources(logs: ReadonlyMap<Member, WantedLog>, limits: Limi
   return assigned
 }
 
-/** The source that has sent most of the next value of a log. */
+/** Returns the source that has sent the most bytes of a log's next value. */
 function holderOf(log: Member, sources: Iterable<PullSource>): PullSource | undefined {
   let holder: PullSource | undefined
   for (const source of sources) {

@@ -2,14 +2,14 @@ import type { Member } from '../membership/member.js'
 import { needsResync } from '../state/resync.js'
 import type { DigestEntry } from '../wire/digest.js'
 
-/** A log that a partner lacks, completely or in part. */
+/** A log in which a partner is missing some or all entries. */
 export interface Need {
   readonly member: Member
-  /** Version that the partner has; 0: it needs the whole log. */
+  /** The version that the partner has, or 0 if it needs the whole log. */
   from: number
 }
 
-/** What a partner lacks of a log that it knows as far as `entry`. */
+/** Returns what a partner is missing from a log, given its digest entry for that log. */
 export function needOf(member: Member, { max, gc }: DigestEntry): Need {
   return { member, from: needsResync(member, max, gc) ? 0 : max }
 }

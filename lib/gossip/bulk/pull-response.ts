@@ -6,10 +6,10 @@ import { Batches, sendOffer, type BulkDeps, type Range, type Recipient } from '.
 import type { Need } from './needs.js'
 import { windowBytesMax } from './window.js'
 
-/** Less room than this is not worth a further batch. */
+/** Another batch isn't worth starting if less than this remains of the window. */
 const batchBytesMin = 4 << 10
 
-/** A batch of which `sent` bytes have left. */
+/** A batch whose first `sent` bytes have been sent. */
 export interface OpenBatch {
   readonly range: Range
   readonly bytes: Uint8Array
@@ -19,8 +19,8 @@ export interface OpenBatch {
 /**
  * Sends one window of a pull, and then offers the rest.
  *
- * A batch travels in small parts. So a large value shows its progress, and the closing offer cannot overtake it. A
- * batch that is larger than the whole window stays unfinished, and the next pull continues it.
+ * Batches are sent in small parts, so that the receiver sees progress on a large value and the closing offer can't
+ * overtake it. A batch that is larger than the whole window stays unfinished, and the next pull continues it.
  */
 export class PullResponse {
   isDone = false
@@ -32,7 +32,7 @@ export class PullResponse {
   #bytesLeft: number
   #open: OpenBatch | undefined
 
-  /** `left`: what the previous window for this recipient has left unfinished. */
+  /** `left` is the unfinished batch from this recipient's previous window, if any. */
   constructor(deps: BulkDeps, recipient: Recipient, pull: PullHead, needs: readonly Need[], left?: OpenBatch) {
     this.#deps = deps
     this.#name = recipient.name
@@ -45,7 +45,7 @@ export class PullResponse {
       needs = [{ member: range.member, from: range.to }, ...needs.filter((need) => need !== continued)]
     }
     this.#batches = new Batches(deps, recipient, needs)
-    // From this empty part on, the receiver times the window.
+    // The receiver starts timing the window when this empty part arrives.
     this.#sendPart({ offset: this.#open?.sent ?? 0, hasMore: true }, [])
   }
 
@@ -73,7 +73,7 @@ export class PullResponse {
     const { transferBatchBytes } = thresholds
     let range = this.#batches.write(writer, Math.min(transferBatchBytes, this.#bytesLeft), 'atLeastOne', now)
     if (range === undefined) return undefined
-    // The entries after a large value join its batch. If it is rewritten before each pull, they would never be sent.
+    // Include the entries after a large value, or they would starve if that value were rewritten before every pull.
     if (writer.length > transferBatchBytes && this.current === range.member) {
       const next = this.#batches.write(writer, writer.length + transferBatchBytes, 'whatFits', now)
       if (next?.member === range.member) range = { ...range, to: next.to }

@@ -1,20 +1,20 @@
-/** Calls wait behind all that a connection holds, so a window should pass the link in about this time. */
+/** The target time to transfer one window. It is short because calls wait behind all data queued on a connection. */
 const windowMs = 500
 /** The link idles for a round trip after each window, so a window is stretched to last this many round trips. */
 const roundTrips = 10
 const stretchMax = 4
-/** A burst can pass a narrow link at once, so one measurement is trusted only this far. */
+/** A burst can cross even a slow link instantly, so a window grows to at most this multiple of the last response. */
 const growthMax = 16
-/** Largest window. A source sends no more for one request, even if that asks for more. */
+/** The maximum window size. The source enforces it even if a pull requests more. */
 export const windowBytesMax = 16 << 20
 
-/** How many bytes a receiver asks of one source at a time. It follows the speed at which the last ones arrived. */
+/** The number of bytes that a receiver requests from one source at a time. It adapts to recent throughput. */
 export class PullWindow {
   readonly #bytesMin: number
   #bytes: number
   #speed: number | undefined
   #askedAt = 0
-  /** When the answer began to arrive. The time before is the round trip, which says nothing about the bandwidth. */
+  /** When the response started to arrive. The time until then measures latency rather than bandwidth. */
   #beganAt: number | undefined
   #timedBytes = 0
 
@@ -22,22 +22,22 @@ export class PullWindow {
     this.#bytes = this.#bytesMin = bytesMin
   }
 
-  /** The size for a source nearby. */
+  /** The window size for a low-latency source. */
   get bytes(): number {
     return this.#bytes
   }
 
-  /** Bytes that arrive in a millisecond, with the wait for each window. Undefined until an answer was long enough. */
+  /** Bytes per millisecond, including the wait for each window. Undefined until a response is long enough to time. */
   get speed(): number | undefined {
     return this.#speed
   }
 
-  /** How long the latest answer took to begin. */
+  /** The time from the latest request to the start of its response. */
   get waitMs(): number {
     return (this.#beganAt ?? this.#askedAt) - this.#askedAt
   }
 
-  /** Begins a window, and returns its size. */
+  /** Starts a window and returns its size. */
   open(now: number, roundTripMs = 0): number {
     this.#askedAt = now
     this.#beganAt = undefined
@@ -46,13 +46,13 @@ export class PullWindow {
     return Math.min(windowBytesMax, Math.round(this.#bytes * stretch))
   }
 
-  /** A part of the answer has arrived. */
+  /** Records the arrival of one part of the response. */
   arrived(bytes: number, now: number): void {
     if (this.#beganAt === undefined) this.#beganAt = now
     else this.#timedBytes += bytes
   }
 
-  /** The answer is complete. If it was small and quick, it does not show the speed of the link. */
+  /** Adjusts the window after a complete response. A small, fast response doesn't reveal the link's speed. */
   close(now: number): void {
     const [bytes, tookMs] = [this.#timedBytes, Math.max(1, now - (this.#beganAt ?? now))]
     const isSlow = tookMs > windowMs

@@ -2,7 +2,7 @@
 export const Kind = {
   /** A key has a value. The empty key holds the peer's metadata. */
   set: 0,
-  /** A key was deleted, or its lifetime ended. */
+  /** A key was deleted or has expired. */
   tombstone: 1,
   /** An event. It is delivered once, and kept for a while for peers that missed it. */
   event: 2,
@@ -12,26 +12,26 @@ export const Kind = {
   dead: 4,
   /** The owner refutes a suspicion with a higher heartbeat. */
   alive: 5,
-  /** The owner leaves. */
+  /** The owner is leaving. */
   leave: 6,
 } as const
 
 export type Kind = (typeof Kind)[keyof typeof Kind]
 
-/** Highest kind that this release knows. Entries of later kinds are stored under a {@link reservedKey}. */
+/** The highest kind that this release knows. Entries of newer kinds are stored under a {@link reservedKey}. */
 export const kindMax = Kind.leave
 
-/** Added to the kind on the wire if the entry has a lifetime. */
+/** Added to the kind on the wire if the entry has a TTL. */
 export const timedFlag = 0x80
 
 /**
- * On the wire, in place of the kind: a value or an event that exceeds a limit of the receiver, and is left out. Only
- * for receivers that announced the addition `omissions`.
+ * The wire kinds of placeholders, which replace a value or event that exceeds one of the receiver's limits. They are
+ * sent only to receivers that have announced the `omissions` extension.
  */
 export const omittedSet = 0x7d
 export const omittedEvent = 0x7e
 
-/** The kind that the first byte of a record stands for. */
+/** Decodes the kind from the first byte of a record. */
 export function kindOfHead(head: number): number {
   const kind = head & ~timedFlag
   return kind === omittedSet ? Kind.set : kind === omittedEvent ? Kind.event : kind
@@ -42,25 +42,25 @@ const reservedPrefix = '\0\u0001'
 export const reservedLength = reservedPrefix.length + 1
 
 /**
- * Key under which an entry of a later kind is stored. So peers that do not know the kind can store, replace and relay
- * the entry like any value. Its owner can also write it as a plain `set` of this key.
+ * Returns the key under which an entry of a newer kind is stored, so that peers that don't know the kind can store,
+ * replace and relay it like any other value. The owner can also write the entry as a plain `set` of this key.
  */
 export function reservedKey(kind: number, key: string): string {
   return reservedPrefix + String.fromCharCode(kind) + key
 }
 
 /**
- * Whether an event is also for peers that join later: its version minus its number among the events is odd. Relays keep
- * both, so the mark survives peers of older releases and the signature of the entry. Only owners that announced the
- * addition `newcomers` number their events in this way.
+ * Whether an event is replayed to peers that join later, which is the case if its version minus its sequence number is
+ * odd. Relays preserve both numbers, so the flag survives older releases and signing. Only owners that have announced
+ * the `newcomers` extension number their events this way.
  */
 export function isForNewcomers(version: number, sequence: number): boolean {
   return (version - sequence) % 2 !== 0
 }
 
 /**
- * Whether a key belongs to a shared table: its name begins with a NUL and a capital letter. A log holds such a record
- * only until it has spread; see `lib/gossip/tables/retention.ts`.
+ * Whether a key belongs to a shared table, that is, starts with a NUL and a capital letter. A log keeps such a record
+ * only until it has propagated; see `lib/gossip/tables/retention.ts`.
  */
 export function isShared(key: string): boolean {
   // The length check comes first: after one read past the end of a key, V8 would use a slow `charCodeAt` here.
@@ -70,8 +70,8 @@ export function isShared(key: string): boolean {
 }
 
 /**
- * Whether a key is one of the library's own, such as a service of the dispatcher. Such a key may exceed
- * `maxStateBytes`. Keys that hold users' data may not: escaped own keys, shared tables and presence.
+ * Whether a key is internal to the library, such as a dispatcher's service. Internal keys may exceed `maxStateBytes`,
+ * unlike keys that contain user data: escaped per-peer keys, shared tables and presence.
  */
 export function isInternalKey(key: string): boolean {
   return key === '' || (key.charCodeAt(0) === 0 && !isShared(key) && key[1] !== '\0' && key[1] !== 'p')
@@ -81,10 +81,10 @@ export function isPresence(key: string): boolean {
   return key.charCodeAt(0) === 0 && key[1] === 'p'
 }
 
-/** Block of memory with the encoded values of many entries, end to end. */
+/** A block of memory that stores the encoded values of many entries contiguously. */
 export interface ValueChunk {
   readonly bytes: Uint8Array
-  /** Caches `bytes.buffer`, whose getter takes as long as making a view. */
+  /** Caches `bytes.buffer`, because that getter is as slow as creating a view. */
   readonly buffer: ArrayBufferLike
   used: number
   live: number
@@ -99,15 +99,15 @@ export class Entry {
   kind: Kind
   /** Whether the entry was replaced before it was signed. */
   gone = false
-  /** Number among all events of the owner; 0 if it is not an event. */
+  /** The sequence number among the owner's events, or 0 if this isn't an event. */
   sequence = 0
   /** Location of the encoded value; see `value-heap.ts`. */
   chunk: ValueChunk | undefined = undefined
   offset = 0
   length = 0
-  /** When it expires, on the local clock; Infinity: never. For tombstones: when they can be collected. */
+  /** When the entry expires by the local clock, or Infinity for never. For a tombstone, when it can be collected. */
   deadline = Infinity
-  /** Location of the encoded key, if the reader has asked for it. It is valid until the table changes. */
+  /** Location of the encoded key, if the caller requested it. Valid until the key index changes. */
   keyPage: Uint8Array | undefined = undefined
   keyStart = 0
   keyEnd = 0
@@ -119,7 +119,7 @@ export class Entry {
     this.deadline = deadline
   }
 
-  /** Whether this event is also for peers that join later. */
+  /** Whether this event is replayed to peers that join later. */
   get isForNewcomers(): boolean {
     return isForNewcomers(this.version, this.sequence)
   }

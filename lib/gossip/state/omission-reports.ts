@@ -8,10 +8,10 @@ import { Message } from '../wire/message.js'
 import { omissionCauses, type Omission, type OmissionCause } from './omissions.js'
 import type { Outbox } from '../spread/outbox.js'
 
-/** Least time between two reports about one log. */
+/** The minimum interval between reports for the same log and cause. */
 const reportEveryMs = 10_000
 
-/** Reports on both sides that a peer has left out entries of another one. */
+/** Reports omitted entries, both on the peer that omitted them and on the log's owner. */
 export class OmissionReports {
   readonly #config: GossipConfig
   readonly #memberList: MemberList
@@ -25,7 +25,7 @@ export class OmissionReports {
     this.#effects = effects
   }
 
-  /** This peer has left out an entry. */
+  /** Called when this peer has omitted an entry. */
   leftOut(owner: string, { key, head, isEvent }: Omission, cause: OmissionCause, now: number): void {
     if (!isEvent) this.#effects.notify({ kind: 'omitted', key, head })
     const member = this.#memberList.named(owner)
@@ -41,7 +41,7 @@ export class OmissionReports {
     this.#outbox.stream('repair', owner, [writer.take()])
   }
 
-  /** Another peer has left out entries of this one. */
+  /** Handles a report that another peer has omitted entries of the local log. */
   receive(reader: Reader, sender: Member): void {
     const cause = omissionCauses[reader.u8()]
     const limit = reader.varint()

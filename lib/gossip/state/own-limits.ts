@@ -1,4 +1,4 @@
-/** What a peer may write to its own log. Each check throws `ERR_TOO_LARGE`. */
+/** Size limits for writes to the local log. A failed check throws `ERR_TOO_LARGE`. */
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { textLength } from '../wire/bytes.js'
 import { capabilitiesKey } from '../capabilities.js'
@@ -9,8 +9,8 @@ import { sizeOfKeyValue } from './keyed-entries.js'
 import type { KeySpace } from './keyspace.js'
 
 /**
- * Copies of earlier releases silently drop what exceeds twice their `maxStateBytes`, tombstones and shared entries
- * included. These are the shares of it for all entries, and for the copies of other peers' writes.
+ * Replicas on older releases silently drop anything beyond twice their `maxStateBytes`, counting tombstones and table
+ * records. These multiples of `maxStateBytes` cap the log size for any entry, and for copies of other peers' writes.
  */
 const releasedShare = 1.9
 const copiesShare = 1.5
@@ -24,7 +24,7 @@ export function checkSizes({ maxKeyBytes, maxValueBytes }: GossipConfig, key: st
   }
 }
 
-/** Checks a key against `maxStateBytes`. `countsTombstones` is asked only close to that limit. */
+/** Checks a write against `maxStateBytes`. `countsTombstones` is called only when the log is near that limit. */
 export function checkRoom(
   { maxStateBytes }: GossipConfig,
   own: KeySpace,
@@ -42,7 +42,7 @@ export function checkRoom(
   throw tooLarge(`this peer's keys and values would take ${size} bytes; maxStateBytes is ${maxStateBytes}`)
 }
 
-/** Checks that a peer of release 1.1.0 can hold the log with this entry. */
+/** Checks that a peer running release 1.1.0 could still store the log after this write. */
 export function checkRoomOfRelease(
   { maxStateBytes }: GossipConfig,
   own: KeySpace,
@@ -57,7 +57,7 @@ export function checkRoomOfRelease(
   throw tooLarge(`this peer's keys and shared entries would take ${size} bytes; ${limit}`)
 }
 
-/** Whether a copy of a shared entry fits, and leaves room for the user's writes. Does not throw. */
+/** Whether a copy of a table record fits in the local log and leaves room for the user's writes. Doesn't throw. */
 export function fitsAsCopy(config: GossipConfig, own: KeySpace, key: string, record: Uint8Array): boolean {
   if (record.length > config.maxValueBytes || textLength(key) > config.maxKeyBytes) return false
   return own.keyed.stateBytes + sizeOfKeyValue(key, record) <= copiesShare * config.maxStateBytes
