@@ -8,14 +8,14 @@ import { behindMs } from './flow.js'
 import type { Outbox } from './outbox.js'
 
 /**
- * Reports to a writer that its broadcasts arrive here too late. In a large cluster it hears from few of its readers, so
- * it would not notice that this one lags. The report is an offer of the writer's own log.
+ * Tells a writer that its broadcasts are reaching this peer too late. In a large cluster, a writer gets receipts from
+ * only a few readers, so it wouldn't otherwise notice. The report takes the form of an offer of the writer's own log.
  */
 export class LagReports {
   readonly #memberList: MemberList
   readonly #legacyMode: LegacyMode
   readonly #outbox: Outbox
-  /** By log: a version that a partner had before this peer, and when that was noticed or last reported. */
+  /** Per log: a version that a partner had before this peer did, and when that was noticed or last reported. */
   readonly #leads = new WeakMap<Member, { readonly version: number; at: number }>()
 
   constructor(memberList: MemberList, legacyMode: LegacyMode, outbox: Outbox) {
@@ -24,14 +24,14 @@ export class LagReports {
     this.#outbox = outbox
   }
 
-  /** A partner has reported how much it holds of a log. */
+  /** Called when a partner reports its version of a log. */
   note({ id, max }: DigestEntry, now: number): void {
     const owner = this.#memberList.isSmall ? undefined : this.#memberList.withId(id)
     if (owner === undefined || max <= owner.maxVersion) return
     if ((this.#leads.get(owner)?.version ?? 0) <= owner.maxVersion) this.#leads.set(owner, { version: max, at: now })
   }
 
-  /** A broadcast of a member's log has arrived. */
+  /** Called when a broadcast of a member's log arrives. */
   heard(owner: Member, now: number): void {
     const lead = this.#memberList.isSmall ? undefined : this.#leads.get(owner)
     if (lead === undefined || lead.version <= owner.maxVersion || now < lead.at + behindMs) return
