@@ -2,7 +2,7 @@
 import { spy } from 'sinon'
 import t, { type Test } from 'tap'
 import { Gossip } from '../../lib/gossip/gossip.js'
-import { Replication } from '../../lib/gossip/tables/replication.js'
+import { TableReplication } from '../../lib/gossip/tables/replication.js'
 import { OwnKeySpace } from '../../lib/gossip/state/own-keyspace.js'
 import { Expiry } from '../../lib/gossip/state/expiry.js'
 import type { Telepathine, TelepathineOptions } from '../../lib/index.js'
@@ -95,13 +95,13 @@ t.test('a peer leaves its sum out of digests until it has handled the entries th
   writer.map('m').set('lasting', 1)
   for (const key of keys) writer.map('m').set(key, 1, sim.now() + 5_000)
   await sim.run(3_000)
-  const tick = Reflect.get(Replication.prototype, 'tick')
+  const tick = Reflect.get(TableReplication.prototype, 'tick')
   const sums = new Set<number | undefined>()
-  Replication.prototype.tick = function (now) {
+  TableReplication.prototype.tick = function (now) {
     tick.call(this, now)
     sums.add(this.sum)
   }
-  t.teardown(() => void (Replication.prototype.tick = tick))
+  t.teardown(() => void (TableReplication.prototype.tick = tick))
   await sim.run(3_000)
   t.strictSame([sums.size, sums.has(undefined), reader.map('m').size], [3, true, 1], 'before, none, and after')
 })

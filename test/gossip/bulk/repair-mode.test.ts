@@ -1,0 +1,75 @@
+import t from 'tap'
+import { LegacyMode } from '../../../lib/gossip/bulk/legacy-mode.js'
+import { unsolicitedBytesMax } from '../../../lib/gossip/bulk/offers.js'
+import { chooseRepairMode, shouldSwitchToOffer } from '../../../lib/gossip/bulk/repair-mode.js'
+import { ownCapabilities } from '../../../lib/gossip/capabilities.js'
+import { Kind } from '../../../lib/gossip/state/entry.js'
+import { bytesOf, Home, nameOf, type Speaker } from '../fixtures/members.js'
+
+const offer = { kind: 'offer' }
+const push = (extent: string) => ({ kind: 'push', extent })
+
+/** A source with a large log of two entries, and a receiver that supports pulls and has neither entry. */
+function setting() {
+  const { memberList } = new Home()
+  const self = memberList.self as Speaker
+  for (const key of ['a', 'b']) self.space.write(Kind.set, key, new Uint8Array(unsolicitedBytesMax), Infinity, 0, true)
+  const meet = (i: number) => {
+    const member = memberList.getOrAdd(nameOf(i), 1, 0, undefined, 0)!
+    memberList.introduce(member, bytesOf(''))
+    return member
+  }
+  const receiver = meet(1)
+  memberList.setCapabilities(receiver, ownCapabilities.bytes)
+  const deps = { memberList, legacyMode: new LegacyMode(memberList) }
+  const after = (from: number) => [{ member: self, from }]
+  const usual = { receiver, needs: after(0), fitsDatagram: false, canPull: true, hasJoined: true }
+  const choose = (situation = {}) => chooseRepairMode(deps, { ...usual, ...situation })
+  return { deps, self, receiver, after, choose, meetLegacyPeer: () => meet(2) }
+}
+
+t.test('entries that fit in a datagram are always sent inline', async (t) => {
+  const { choose, meetLegacyPeer } = setting()
+  meetLegacyPeer()
+  t.strictSame(choose({ fitsDatagram: true, canPull: false, hasJoined: false }), { kind: 'inline' })
+})
+
+t.test('a larger repair is offered only if the receiver can pull', async (t) => {
+  const { choose } = setting()
+  t.strictSame([choose(), choose({ canPull: false })], [offer, push('none')])
+})
+
+t.test('a joining peer pushes its log to a receiver that has none of it', async (t) => {
+  const { choose, after } = setting()
+  t.strictSame(choose({ hasJoined: false }), push('localLog'))
+  t.strictSame(choose({ hasJoined: false, needs: after(1) }), offer)
+})
+
+t.test('everything is pushed until the last legacy peer has left or been forgotten', async (t) => {
+  for (const how of ['dead', 'left'] as const) {
+    const { deps, choose, meetLegacyPeer } = setting()
+    const legacy = meetLegacyPeer()
+    t.strictSame(choose({ hasJoined: false }), push('all'))
+    deps.memberList.stop(legacy, how, 0)
+    t.strictSame(choose(), how === 'dead' ? push('all') : offer)
+    deps.memberList.forget(legacy, 0)
+    t.strictSame(choose(), offer)
+  }
+})
+
+t.test('pushes continue until the receiver has caught up with the last full push', async (t) => {
+  const { deps, self, receiver, after, choose } = setting()
+  deps.legacyMode.recordPush(receiver, after(0))
+  t.strictSame(choose({ needs: after(self.maxVersion - 1) }), push('all'))
+  t.strictSame(choose({ needs: after(self.maxVersion) }), offer)
+})
+
+t.test('a push switches to an offer once it has covered its extent', async (t) => {
+  const { deps, self, receiver } = setting()
+  const extents = ['all', 'localLog', 'none'] as const
+  const switching = (to: typeof receiver | undefined, log: typeof receiver) =>
+    extents.filter((extent) => shouldSwitchToOffer(deps, extent, to, log))
+  t.strictSame(switching(receiver, self), ['none'])
+  t.strictSame(switching(receiver, receiver), ['localLog', 'none'])
+  t.strictSame(switching(undefined, receiver), [], 'but not for an unknown receiver')
+})
