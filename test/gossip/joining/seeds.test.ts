@@ -15,7 +15,7 @@ function setting() {
   const called: string[] = []
   const requests = {
     dial: (address: string, now: number) => dialled.push([now, address]),
-    call: (address: string) => called.push(address),
+    sendBeacon: (address: string) => called.push(address),
   } as unknown as Requests
   const deps = { config: defaultConfig, memberList, random: seededRandom(1), effects: new EffectQueue(), requests }
   const seeds = new Seeds({ ...deps, tables: undefined as never })

@@ -1,6 +1,6 @@
 import t, { type Test } from 'tap'
 import type { Notice } from '../../../lib/gossip/effects.js'
-import { Pulling } from '../../../lib/gossip/tables/pulling.js'
+import { Fetching } from '../../../lib/gossip/tables/fetching.js'
 import { Stamps } from '../../../lib/peer/stamps.js'
 import { Tracked } from '../../../lib/maps/presence.js'
 import { maps } from '../../../simulation/scenarios/chaos.js'
@@ -46,7 +46,7 @@ t.test('a write that ignores the one it replaces is found', async (t) => {
 })
 
 t.test('entries and shares that no peer repairs are found', async (t) => {
-  plant(t, Pulling.prototype, 'want', () => undefined)
+  plant(t, Fetching.prototype, 'want', () => undefined)
   for (const invariant of ['maps agree', 'counters agree']) t.ok(await isViolated(invariant), invariant)
 })
 

@@ -12,7 +12,7 @@ import { bucketCount, bucketOf, Buckets } from './sums.js'
 import type { Table } from './table.js'
 
 /**
- * A pull is abandoned after this much silence. The source may just be slow, so the timeout doubles for its next pull.
+ * A repair is abandoned after this much silence. The source may just be slow, so the timeout doubles for its next repair.
  */
 const silenceMsMin = 3_000
 const silenceMsMax = 96_000
@@ -21,7 +21,7 @@ const busyMs = 100
 /** The maximum number of queued sources. A leaving source is always added, because it is waiting for confirmation. */
 const waitingMax = 4
 const silentSourcesMax = 64
-/** A pull requests its buckets in rounds of one window each. It starts with only a few, since their size is unknown. */
+/** A repair requests its buckets in rounds of one window each. It starts with a few, since their size is unknown. */
 const firstBuckets = 64
 /** A round of this size requests all remaining buckets. The source's backlog limit then keeps call latency low. */
 const roundBytesMax = 1 << 20
@@ -34,7 +34,7 @@ export interface Wish {
   readonly isDeep: boolean
   /**
    * Whether to fetch entries that are still in logs too, because those logs will not deliver them to this peer. A deep
-   * pull always fetches them.
+   * repair always fetches them.
    */
   readonly bypassesLogs?: boolean
   /** Whether the source has offered the entries, and so needs no offer in return. */
@@ -43,15 +43,15 @@ export interface Wish {
   readonly isAwaited?: boolean
 }
 
-/** A pull that has delivered everything its source had at `askedAt`. */
-export interface FinishedPull {
+/** A repair that has delivered everything its source had at `askedAt`. */
+export interface FinishedRepair {
   readonly wish: Wish
   readonly askedAt: number
   /** The source's checksums, if they differed. */
   readonly sums: TableSums | undefined
 }
 
-interface Pull {
+interface Repair {
   readonly source: string
   readonly wish: Wish
   readonly askedAt: number
@@ -60,7 +60,7 @@ interface Pull {
   entries: EntryReader
   /** The buckets that remain for later rounds. */
   rest: Buckets | undefined
-  /** Whether the local tables were empty when the pull started, in which case no fingerprints are worth listing. */
+  /** Whether the local tables were empty when the repair started, in which case no fingerprints are worth listing. */
   readonly wasEmpty: boolean
   readonly window: PullWindow
   /** The maximum number of buckets in this round, followed by the bytes and parts received in it. */
@@ -72,8 +72,8 @@ interface Pull {
   isListing?: boolean
 }
 
-/** The dependencies of {@link Pulling}. */
-export interface PullingDeps {
+/** The dependencies of {@link Fetching}. */
+export interface FetchingDeps {
   readonly store: TableStore
   readonly outbox: Outbox
   readonly isSigned: boolean
@@ -81,25 +81,25 @@ export interface PullingDeps {
   allowsPulls(source: string): boolean
   /** Called when entries arrive. */
   progressed(count: number, now: number): void
-  finished(source: Header, pull: FinishedPull, now: number): void
+  finished(source: Header, repair: FinishedRepair, now: number): void
 }
 
 /**
- * The receiver's side of table repair. It pulls from one source at a time, since a second would send the same entries.
+ * The receiver's side of table repair. It uses one source at a time, since a second would send the same entries.
  */
-export class Pulling {
+export class Fetching {
   /** The sources that have neither sent entries nor reported a matching checksum since they were asked. */
   readonly silentSources = new Set<string>()
-  readonly #deps: PullingDeps
+  readonly #deps: FetchingDeps
   readonly #waiting = new Map<string, Wish>()
-  /** The extended timeouts of sources whose latest pull was abandoned. Each is reset when its connection closes. */
+  /** The extended timeouts of sources whose latest repair was abandoned. Each lasts until its connection closes. */
   readonly #slow = new Map<string, number>()
-  #current: Pull | undefined
+  #current: Repair | undefined
   #number: number
   #pausedUntil = -Infinity
 
   /** `first` is the number of the first repair, which differs between incarnations. */
-  constructor(deps: PullingDeps, first: number) {
+  constructor(deps: FetchingDeps, first: number) {
     this.#deps = deps
     this.#number = first
   }
@@ -108,7 +108,7 @@ export class Pulling {
     return this.#current !== undefined || this.#waiting.size > 0
   }
 
-  /** Whether a pull that started with empty tables is in flight. */
+  /** Whether a repair that started with empty tables is in flight. */
   get isFirstCopy(): boolean {
     return this.#current?.wasEmpty === true
   }
@@ -122,7 +122,7 @@ export class Pulling {
     return this.#slow.get(source) ?? silenceMsMin
   }
 
-  /** Whether the pull in flight is from this source, and already covers the given `Wish`. */
+  /** Whether the repair in flight is from this source, and already covers the given `Wish`. */
   serves(source: string, { isDeep, isAwaited = false }: Wish): boolean {
     const wish = this.#current?.source === source ? this.#current.wish : undefined
     return wish !== undefined && (wish.isDeep || !isDeep) && (wish.isAwaited === true || !isAwaited)
@@ -146,7 +146,7 @@ export class Pulling {
     if (this.#current?.source === source) this.#current = undefined
   }
 
-  /** Drops all pulls, because this peer is leaving. */
+  /** Drops all repairs, because this peer is leaving. */
   clear(): void {
     this.#waiting.clear()
     this.#current = undefined
@@ -165,7 +165,7 @@ export class Pulling {
     const { store, outbox } = this.#deps
     this.#waiting.delete(source)
     const window = new PullWindow(firstRoundBytes)
-    const pull = {
+    const repair = {
       source,
       wish,
       askedAt: now,
@@ -177,16 +177,16 @@ export class Pulling {
       wasEmpty: store.isEmpty,
       ...this.#round(source),
     }
-    this.#current = pull
+    this.#current = repair
     this.silentSources.add(source)
     dropOldest(this.silentSources, silentSourcesMax)
-    if (store.isEmpty) return this.#request(pull, new Buckets(new Uint8Array(bucketCount / 8).fill(0xff)))
-    const writer = beginStep(outbox, Step.groups, pull.number)
+    if (store.isEmpty) return this.#request(repair, new Buckets(new Uint8Array(bucketCount / 8).fill(0xff)))
+    const writer = beginStep(outbox, Step.groups, repair.number)
     store.sums.writeGroups(writer, wish.isDeep)
     outbox.stream('repair', source, [writer.take()])
   }
 
-  #round(source: string): Pick<Pull, 'number' | 'receiver' | 'entries' | 'rest' | 'bytes' | 'partCount'> {
+  #round(source: string): Pick<Repair, 'number' | 'receiver' | 'entries' | 'rest' | 'bytes' | 'partCount'> {
     const entries = new EntryReader(this.#deps.store, this.#deps.isSigned ? source : undefined)
     return {
       number: this.#number++,
@@ -200,31 +200,31 @@ export class Pulling {
 
   /** Handles a response from a source. */
   receive(source: Header, step: number, number: number, reader: Reader, now: number): void {
-    const pull = this.#current
-    if (pull?.source !== source.name || pull.number !== number || pull.isListing === true) return
-    pull.activeAt = now
+    const repair = this.#current
+    if (repair?.source !== source.name || repair.number !== number || repair.isListing === true) return
+    repair.activeAt = now
     if (step === Step.buckets) {
-      const buckets = this.#deps.store.sums.compareBuckets(reader, pull.wish.isDeep)
-      return buckets.isEmpty ? this.#finish(source, pull, now) : this.#request(pull, buckets)
+      const buckets = this.#deps.store.sums.compareBuckets(reader, repair.wish.isDeep)
+      return buckets.isEmpty ? this.#finish(source, repair, now) : this.#request(repair, buckets)
     }
-    pull.bytes += reader.left
-    pull.partCount++
-    pull.window.arrived(reader.left, now)
-    const batch = step === Step.busy ? 'lost' : pull.receiver.receive(reader)
-    if (batch === 'lost') return this.#repeat(pull, now + busyMs)
-    const { merged } = pull.entries
-    if (batch instanceof Reader) pull.entries.read(batch, now)
-    if (pull.entries.merged > merged) this.silentSources.delete(source.name)
-    this.#deps.progressed(pull.entries.merged - merged, now)
-    if (pull.entries.sums === undefined) return
-    const { rest } = pull
-    const hasAll = pull.wasEmpty && pull.entries.sums.deep === this.#deps.store.sums.deep
-    if (rest === undefined || hasAll) return this.#finish(source, pull, now)
-    pull.width = nextWidth(pull, now)
-    this.#request(Object.assign(pull, this.#round(pull.source)), rest)
+    repair.bytes += reader.left
+    repair.partCount++
+    repair.window.arrived(reader.left, now)
+    const batch = step === Step.busy ? 'lost' : repair.receiver.receive(reader)
+    if (batch === 'lost') return this.#repeat(repair, now + busyMs)
+    const { merged } = repair.entries
+    if (batch instanceof Reader) repair.entries.read(batch, now)
+    if (repair.entries.merged > merged) this.silentSources.delete(source.name)
+    this.#deps.progressed(repair.entries.merged - merged, now)
+    if (repair.entries.sums === undefined) return
+    const { rest } = repair
+    const hasAll = repair.wasEmpty && repair.entries.sums.deep === this.#deps.store.sums.deep
+    if (rest === undefined || hasAll) return this.#finish(source, repair, now)
+    repair.width = nextWidth(repair, now)
+    this.#request(Object.assign(repair, this.#round(repair.source)), rest)
   }
 
-  #repeat({ source, wish }: Pull, at: number): void {
+  #repeat({ source, wish }: Repair, at: number): void {
     this.#current = undefined
     this.#pausedUntil = at
     const waiting = this.#waiting.get(source)
@@ -232,7 +232,7 @@ export class Pulling {
     if (waiting !== undefined) this.want(source, waiting)
   }
 
-  #finish(source: Header, { wish, askedAt, entries }: Pull, now: number): void {
+  #finish(source: Header, { wish, askedAt, entries }: Repair, now: number): void {
     this.#current = undefined
     this.#slow.delete(source.name)
     this.silentSources.delete(source.name)
@@ -240,29 +240,29 @@ export class Pulling {
   }
 
   /** Sends the fingerprints of the local entries, for as many of these buckets as fit in one request. */
-  #request(pull: Pull, wanted: Buckets): void {
+  #request(repair: Repair, wanted: Buckets): void {
     const { store } = this.#deps
     let rows = 0
-    for (const table of this.#listed(pull)) rows += table.rowCount
+    for (const table of this.#listed(repair)) rows += table.rowCount
     const listable = Math.max(1, Math.floor((thresholds.fingerprintsMax / rows) * bucketCount))
-    pull.width = Math.min(pull.width, listable, bucketCount)
-    const [buckets, rest] = wanted.split(pull.width)
-    if (!rest.isEmpty && pull.width === listable) crossings.fingerprintsMax++
-    pull.rest = rest.isEmpty ? undefined : rest
-    pull.isListing = true
-    store.slices.add(this.#sendHeld(pull, buckets))
+    repair.width = Math.min(repair.width, listable, bucketCount)
+    const [buckets, rest] = wanted.split(repair.width)
+    if (!rest.isEmpty && repair.width === listable) crossings.fingerprintsMax++
+    repair.rest = rest.isEmpty ? undefined : rest
+    repair.isListing = true
+    store.slices.add(this.#sendHeld(repair, buckets))
   }
 
-  #listed({ wasEmpty }: Pull): Iterable<Table> {
+  #listed({ wasEmpty }: Repair): Iterable<Table> {
     return wasEmpty ? [] : this.#deps.store.all()
   }
 
-  *#sendHeld(pull: Pull, buckets: Buckets): Steps {
+  *#sendHeld(repair: Repair, buckets: Buckets): Steps {
     const { outbox } = this.#deps
     const writer = new Writer()
     writer.raw(buckets.bits)
-    writer.u8(scopeOf(pull, buckets))
-    for (const table of this.#listed(pull)) {
+    writer.u8(scopeOf(repair, buckets))
+    for (const table of this.#listed(repair)) {
       for (const row of table.rows()) {
         const keyHash = table.keyHashAt(row)
         if (buckets.has(bucketOf(keyHash))) {
@@ -273,14 +273,14 @@ export class Pulling {
       }
       yield
     }
-    pull.isListing = false
-    if (this.#current !== pull) return
-    const sender = new PartSender(outbox, pull.source, Step.held, pull.number)
+    repair.isListing = false
+    if (this.#current !== repair) return
+    const sender = new PartSender(outbox, repair.source, Step.held, repair.number)
     for (sender.begin(writer.give()); !sender.isIdle;) sender.send()
   }
 }
 
-function scopeOf({ wish, wasEmpty, rest }: Pull, buckets: Buckets): number {
+function scopeOf({ wish, wasEmpty, rest }: Repair, buckets: Buckets): number {
   if (!wish.isDeep && wish.bypassesLogs !== true) return Scope.outsideLogs
   // An empty receiver requests a subset of the buckets only if the source supports the `pulls` extension.
   const isFirstOfSeveral = wasEmpty && rest !== undefined && buckets.has(0)
@@ -288,7 +288,7 @@ function scopeOf({ wish, wasEmpty, rest }: Pull, buckets: Buckets): number {
 }
 
 /** The number of buckets for the next round. */
-function nextWidth({ window, width, bytes, partCount }: Pull, now: number): number {
+function nextWidth({ window, width, bytes, partCount }: Repair, now: number): number {
   window.close(now)
   // The source scans all its rows in every round. Mostly empty parts indicate a long scan, not a slow link.
   const fullBytes = partCount * thresholds.transferBatchBytes
