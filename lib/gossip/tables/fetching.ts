@@ -11,9 +11,7 @@ import { EntryReader, type TableSums } from './stream.js'
 import { bucketCount, bucketOf, Buckets } from './sums.js'
 import type { Table } from './table.js'
 
-/**
- * A repair is abandoned after this much silence. The source may just be slow, so the timeout doubles for its next repair.
- */
+/** A repair is abandoned after this much silence. The source may just be slow, so its next timeout is doubled. */
 const silenceMsMin = 3_000
 const silenceMsMax = 96_000
 /** The delay before retrying a source that was busy. */
