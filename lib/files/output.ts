@@ -263,10 +263,6 @@ export class FileOutput extends FileShare {
         },
       }),
     )
-    // the port reports only the adverts of live peers to a new observer
-    for (const peer of this.peer.deadPeers()) {
-      for (const notice of this.#port.advertsOf(peer)) this.#catalog.take(notice)
-    }
   }
 
   #peerChanged(peer: string, kind: 'peer:start' | 'peer:stop' | 'peer:forgotten'): void {

@@ -135,3 +135,20 @@ t.test('the wait for callers ends when the peer stops', async (t) => {
     t.ok((await crew.settles(stopped)).tookMs < 50)
   }
 })
+
+t.test('a dispatcher that is created during a partition finds the workers on the other side afterward', async (t) => {
+  const crew = await Crew.of(1)
+  crew.work(0).serve('echo', (value) => value)
+  const withdraw = crew.work(0).serve('old', () => undefined)
+  const peer = crew.sim.add()
+  await crew.sim.run(3_000)
+  crew.sim.partition([1])
+  await crew.sim.run(15_000)
+  const work = new Dispatcher(peer)
+  t.same([work.knows('echo'), work.workers('echo')], [true, []], 'the service is known but unavailable')
+  void withdraw()
+  crew.sim.heal()
+  await crew.sim.run(30_000)
+  t.equal(await crew.value(work.request('echo', 'ok')), 'ok')
+  t.equal(work.knows('old'), false)
+})
