@@ -44,6 +44,23 @@ for (const [name, { write, watch }] of Object.entries(kinds)) {
   })
 }
 
+t.test('a joining peer downloads every key once if its link slows down during a large window', async (t) => {
+  const { sim, newcomer, arrivals, hasAll } = await joining(t, 4, 1_500, 1_000)
+  let count = 0
+  newcomer.know('*', () => count++)
+  const countOnJoining = newcomer.joined().then(() => count)
+  throttle(sim, [4], 10_000_000)
+  // The first two windows hold about 270 keys, and the third covers the rest.
+  for (let step = 0; step < 4_000; step++) if (count < 275) await sim.run(0.25)
+  t.ok(count >= 275 && count < 500, `${count} keys arrived over the fast link`)
+  throttle(sim, [4], 20_000)
+  await runUntil(sim, hasAll, 300_000)
+  await sim.run(10_000)
+  t.equal(await countOnJoining, 1_500)
+  const bytes = arrivals.bytes({ self: newcomer.name, kind: 'part' })
+  t.ok(bytes < 1.1 * 1_500_000, `${bytes} bytes`)
+})
+
 t.test('a small repair needs no pull', async (t) => {
   const sim = await formed(t, { peers: 3 })
   const [writer, reader] = sim.peers as [Telepathine, Telepathine]
