@@ -61,8 +61,9 @@ export const map: Note = {
   setup:
     'Every peer stores and merges the entry. The Redis writer sends `HSET` and `PUBLISH`, and the subscribers store ' +
     'nothing. All 60 processes share the cores and receive fewer than 100 values, so this row mostly measures their ' +
-    'combined CPU time in unoptimized code, which hurts telepathine more. Both systems run in the same processes, ' +
-    "so telepathine's heartbeats also slow down the Redis clients.",
+    'combined CPU time in unoptimized code, which hurts telepathine more. The processes take turns writing, so 48 ' +
+    "of the 66 measured writes are their process's first. Both systems run in the same processes, so " +
+    "telepathine's heartbeats also slow down the Redis clients.",
   tradeOff:
     'The extra latency is almost all overhead from unoptimized code. Each process keeps a copy of the map, but ' +
     'storing an entry is a small part of the cost.',
