@@ -9,12 +9,12 @@
  *
  *     node --import tsx bench/persistence.ts [--rivals] [--quick] [writes restart growth stalls cpu]
  */
-import { readdirSync, rmSync, statSync } from 'node:fs'
+import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import type { PersistenceCommands } from './children/persistence.js'
 import { childFlags } from './lib/arguments.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
-import { scratchFolder } from './lib/folders.js'
+import { folderBytes, scratchFolder } from './lib/folders.js'
 import { anew, inTurns, type Values } from './lib/in-turns.js'
 import { rewriteLog, untilLoaded } from './lib/redis.js'
 import { readArguments, report, type Figure } from './lib/report.js'
@@ -83,7 +83,11 @@ async function restart(): Promise<Figure[]> {
 
   async function ours(): Promise<Restart> {
     await save(writes)
-    return { logMs: await restartPeer(writes), bytes: diskBytes() / usualKeys, compactedMs: await restartPeer(writes) }
+    return {
+      logMs: await restartPeer(writes),
+      bytes: folderBytes(directory) / usualKeys,
+      compactedMs: await restartPeer(writes),
+    }
   }
 
   async function redis(): Promise<Restart> {
@@ -94,7 +98,7 @@ async function restart(): Promise<Figure[]> {
     const logMs = await restartRedis(client, writes)
     const compactedMs = await restartRedis(client, writes)
     await client.end()
-    return { logMs, bytes: diskBytes() / usualKeys, compactedMs }
+    return { logMs, bytes: folderBytes(directory) / usualKeys, compactedMs }
   }
 
   const columns = await inTurns(args, { ours: anew(ours), redisAof: anew(redis) }, rounds(5))
@@ -117,7 +121,7 @@ async function growth(): Promise<Figure[]> {
 
   async function load(keys: number): Promise<Record<Quantity, number>> {
     await save(fill(keys))
-    const savedBytes = diskBytes()
+    const savedBytes = folderBytes(directory)
     const reader = await spawn(['--expose-gc'])
     const [usedBefore, peakBefore] = [await reader.call('usedBytes'), await reader.call('peakBytes')]
     const { ms, cpuMs } = await reader.call('start', directory)
@@ -305,12 +309,6 @@ function kill(victim: Process | Server): Promise<void> {
 
 function emptyDirectory(): void {
   for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true })
-}
-
-function diskBytes(): number {
-  return readdirSync(directory, { recursive: true, encoding: 'utf8' })
-    .map((name) => statSync(join(directory, name)))
-    .reduce((sum, stats) => sum + (stats.isFile() ? stats.size : 0), 0)
 }
 
 const figures: Figure[] = []

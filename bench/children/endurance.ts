@@ -15,6 +15,15 @@ interface Task {
   failures: number
 }
 
+interface Setup {
+  serial: number
+  port: number
+  seeds: string[]
+  /** Contains the journal, the queue and the `persistShared` directories. */
+  folder: string
+  directory: string | undefined
+}
+
 let peer: Telepathine
 let work: Dispatcher
 let queue: Queue
@@ -94,11 +103,14 @@ function residentParts(): Record<string, number> {
 
 const commands = {
   /** Joins the cluster, and reads `tables` at once. */
-  async start(serial: number, port: number, seeds: string[], folder: string, tables: string[]): Promise<View> {
+  async start({ serial, port, seeds, folder, directory }: Setup, tables: string[]): Promise<View> {
     const journal = openSync(join(folder, 'journal'), 'a')
     note = (observation) => void writeSync(journal, `${JSON.stringify([serial, observation])}\n`)
     queue = await openQueue(`file:${join(folder, 'queue')}`)
-    peer = new Telepathine(port, seeds, { http: serial === 0 && { processMetrics: false } })
+    peer = new Telepathine(port, seeds, {
+      http: serial === 0 && { processMetrics: false },
+      ...(directory !== undefined && { persistShared: join(folder, directory) }),
+    })
     peer.on('error', noteError)
     peer.on('events:missed', (sender, count) => noteError(`missed ${count} events of ${sender}`))
     peer.know('*', (owner, text) => note({ kind: 'saw', owner, id: idOf(text) }))
@@ -130,6 +142,16 @@ const commands = {
   },
 
   view: (tables: string[]): View => Object.fromEntries(tables.map((table) => [table, read(table)])),
+
+  flush: (): Promise<void> => peer.flushShared(),
+
+  /** Loads a directory without joining a cluster, which also compacts it, and reads `tables`. */
+  async restore(directory: string, tables: string[]): Promise<View> {
+    peer = await new Telepathine(0, [], { persistShared: directory }).start().ready()
+    const view = commands.view(tables)
+    await peer.stop()
+    return view
+  },
 
   livePeers: (): string[] => peer.livePeers(),
 

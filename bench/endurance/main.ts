@@ -10,19 +10,21 @@ import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { happens, seededRandom, shuffle } from '../../lib/common/pure/random.js'
 import type { EnduranceCommands } from '../children/endurance.js'
-import { spawnChild, type Child } from '../lib/child.js'
-import { scratchFolder } from '../lib/folders.js'
+import { endAll, spawnChild, type Child } from '../lib/child.js'
+import { folderBytes, scratchFolder } from '../lib/folders.js'
 import { freePorts } from '../lib/peers.js'
 import { log } from '../lib/report.js'
 import { now, sleep } from '../lib/time.js'
+import { directories, directoryBytesMax, directoryOfProcess, directorySizes, type Directory } from './directories.js'
 import { hostGuests } from './guests.js'
 import { MessageModel, type Incarnation } from './messages.js'
 import type { Observation, Operation, View } from './operations.js'
 import { TableModel } from './tables.js'
-import { activeTables, drawCleanUp, drawStep, retiredTables } from './workload.js'
+import { activeTables, allTables, drawCleanUp, drawStep, retiredTables } from './workload.js'
 
 interface Member extends Incarnation {
   readonly port: number
+  readonly directory: Directory | undefined
   readonly child: Child<EnduranceCommands>
 }
 
@@ -63,7 +65,12 @@ function differ(difference: string): void {
 }
 
 /** Starts a process. It must hold the `settled` tables at the moment when it has joined. */
-async function start(port: number | undefined, seeds: string[], settled: string[]): Promise<Member> {
+async function start(
+  port: number | undefined,
+  directory: Directory | undefined,
+  seeds: string[],
+  settled: string[],
+): Promise<Member> {
   port ??= (await freePorts(1))[0] as number
   const child = await spawnChild<EnduranceCommands>('endurance', { execArgv: ['--expose-gc'] })
   const [serial, name] = [incarnations.length, `127.0.0.1:${port}`]
@@ -71,6 +78,7 @@ async function start(port: number | undefined, seeds: string[], settled: string[
     serial,
     name,
     port,
+    directory,
     child,
     startedAt: now(),
     joinedAt: Infinity,
@@ -78,7 +86,7 @@ async function start(port: number | undefined, seeds: string[], settled: string[
     latest: new Map(),
   }
   incarnations.push(member)
-  const view = await child.call('start', serial, port, seeds, folder, settled)
+  const view = await child.call('start', { serial, port, seeds, folder, directory }, settled)
   member.joinedAt = now()
   for (const difference of tables.differences([view])) differ(`on joining, ${difference}`)
   return member
@@ -159,6 +167,7 @@ async function play(before: Member | undefined): Promise<Member | undefined> {
     before &&
     start(
       happens(random, 0.5) ? before.port : undefined,
+      before.directory,
       [(live[random.below(4)] as Member).name],
       retired.slice(0, 500),
     )
@@ -195,13 +204,33 @@ async function look(minute: number): Promise<void> {
     ...Object.fromEntries([...held].map(([, name = '', value]) => [name.replaceAll('"', ''), Number(value)])),
     'live maps': tables.names('map'),
     'live counters': tables.names('counter'),
+    ...directorySizes(folder),
   }
   console.log(JSON.stringify({ minute, round, processes: incarnations.length, ...figures }))
 }
 
-const first = await start(undefined, [], [])
+/** Kills the whole cluster. Each directory must restore all maps and counters, and be proportional to their size. */
+async function checkDirectories(): Promise<void> {
+  await Promise.all(live.filter(({ directory }) => directory !== undefined).map(({ child }) => child.call('flush')))
+  for (const { child } of live) child.signal('SIGKILL')
+  await endAll(live.map(({ child }) => child))
+  for (const directory of directories) {
+    const path = join(folder, directory)
+    const bytes = folderBytes(path)
+    const child = await spawnChild<EnduranceCommands>('endurance')
+    const view = await child.call('restore', path, allTables(round))
+    await child.end()
+    for (const difference of tables.differences([view])) differ(`in the ${directory} directory, ${difference}`)
+    const compactedBytes = folderBytes(path)
+    const bytesMax = directoryBytesMax(directory, compactedBytes)
+    if (bytes > bytesMax) differ(`the ${directory} directory has ${bytes} bytes, but the limit is ${bytesMax}`)
+    console.log(JSON.stringify({ directory, bytes, compactedBytes }))
+  }
+}
+
+const first = await start(undefined, directoryOfProcess[0], [], [])
 live.push(first)
-while (live.length < 5) live.push(await start(undefined, [first.name], []))
+for (const directory of directoryOfProcess.slice(1)) live.push(await start(undefined, directory, [first.name], []))
 log(`seed ${seed}, ${minutes} minutes, Node.js ${process.version}`)
 await look(0)
 const hosting = guests > 0 ? hostGuests(guests, minutes * 60_000) : undefined
@@ -221,5 +250,6 @@ for (let i = 1; i <= looks && goesOn(); i++) {
   }
 }
 if (hosting !== undefined && goesOn()) console.log(JSON.stringify(await hosting))
+if (goesOn()) await checkDirectories()
 console.log(JSON.stringify({ ...counts, ...messages.counts, 'slowest check, ms': Math.round(slowestMs), differences }))
 process.exit(differences === 0 ? 0 : 1)

@@ -6,6 +6,7 @@ import { attemptsMax, type Operation, type Write } from './operations.js'
 /** Each round brings a new counter and a new map. They are written for 4 rounds, and most are cleared at 30. */
 const [writtenRounds, clearedAge, reusedAge] = [4, 30, 40]
 const lifetimeMs = 150
+const permanentTables = ['counter total', 'map settings']
 
 let lastId = 0
 
@@ -14,12 +15,18 @@ const tablesOf = (round: number): string[] => (round < 0 ? [] : [`counter views-
 /** The shared tables that a round may change. */
 export function activeTables(round: number): string[] {
   const ages = [...Array(writtenRounds).keys(), clearedAge, reusedAge]
-  return ['counter total', 'map settings', ...ages.flatMap((age) => tablesOf(round - age))]
+  return [...permanentTables, ...ages.flatMap((age) => tablesOf(round - age))]
 }
 
 /** The shared tables that no round changes any more. */
 export const retiredTables = (round: number): string[] =>
   Array.from({ length: round - reusedAge }, (_, old) => tablesOf(old)).flat()
+
+/** Every shared table that has been used up to a round. */
+export const allTables = (round: number): string[] => [
+  ...permanentTables,
+  ...Array.from({ length: round + 1 }, (_, each) => tablesOf(each)).flat(),
+]
 
 /** Clears nine of ten old tables, and uses some cleared counters again. */
 export function drawCleanUp(random: Random, round: number): Write[] {
