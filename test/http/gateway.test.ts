@@ -5,6 +5,7 @@ import type { Exchange } from '../../lib/http/exchange.js'
 import { Gateway } from '../../lib/http/gateway.js'
 import { Routes, type Route } from '../../lib/http/routes.js'
 import { until } from '../fixtures/until.js'
+import { virtualTime } from '../fixtures/virtual-time.js'
 import { ask } from './fixtures/ask.js'
 import { long } from '../fixtures/long.js'
 
@@ -148,6 +149,8 @@ t.test('incomplete headers are answered with 408', async (t) => {
 
 t.test('a client that is refused while it sends receives the answer', async (t) => {
   const gateway = await gatewayFor(t, { answer: async (e) => e.json(200, await e.body()) })
+  // The gateway discards a body for a limited time, which a busy machine can exceed.
+  virtualTime(t)
   for (const length of ['Content-Length: 33554432', 'Transfer-Encoding: chunked']) {
     const socket = connect(gateway.port, '127.0.0.1')
     const head = `POST /x HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n${length}\r\n\r\n`
