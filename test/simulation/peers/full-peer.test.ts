@@ -1,0 +1,37 @@
+import t from 'tap'
+import { deferred } from '../../../lib/common/async/wait.js'
+import type { Telepathine } from '../../../lib/index.js'
+import { Dispatcher } from '../../../lib/work/index.js'
+import { Simulation } from '../../../simulation/index.js'
+
+t.test('writes and events during a graceful shutdown are not reported as violations', async (t) => {
+  const sim = new Simulation({ peers: 3, seed: 1 })
+  const [caller, worker] = sim.peers as [Telepathine, Telepathine]
+  const heard: unknown[] = []
+  caller.hear('step', (step) => heard.push(step))
+  worker.set('busy', true)
+  const { promise: released, resolve: release } = deferred()
+  new Dispatcher(worker).serve('finish', async () => {
+    await released
+    worker.delete('busy')
+    worker.set('result', 42)
+    worker.say('step', 'during the shutdown')
+  })
+  const work = new Dispatcher(caller)
+  await sim.run(3_000)
+  const call = work.request('finish')
+  await sim.run(100)
+
+  const stopped = worker.stop({ grace: 2_000 })
+  await sim.run(500)
+  release()
+  await sim.run(10_000)
+  await Promise.all([call, stopped])
+  t.strictSame([caller.getRemote(worker.name, 'busy'), caller.getRemote(worker.name, 'result')], [undefined, 42])
+
+  worker.start()
+  worker.say('step', 'while restarting')
+  await sim.run(30_000)
+  t.strictSame(heard, ['during the shutdown', 'while restarting'])
+  t.strictSame(sim.violations, [])
+})
