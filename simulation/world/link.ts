@@ -35,7 +35,7 @@ const stallTimeoutMs = 10_000
 const linkBytesMax = 32 << 20
 
 /** Send and receive buffers of both kernels. Only bytes beyond them wait in the process. */
-const kernelBufferBytes = (): number => 4 * thresholds.queuedBytesHigh
+export const kernelBufferBytes = (queuedBytesHigh = thresholds.queuedBytesHigh): number => 4 * queuedBytesHigh
 
 /** Once its backlog has reached the high mark, a link reports `drained` below the low mark. */
 const highWaterBytes = (): number => thresholds.queuedBytesHigh / 2

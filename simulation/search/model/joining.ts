@@ -1,3 +1,4 @@
+import { kernelBufferBytes } from '../../world/link.js'
 import type { Fact, FactOf, View } from '../facts.js'
 import type { Check } from './rules.js'
 import type { Part, Process, Truth } from './truth.js'
@@ -23,6 +24,7 @@ export class Joining implements Part {
   readonly #warned = new Set<Process>()
   /** When a seed last rejected each process. */
   readonly #rejectedAt = new Map<Process, number>()
+  #writtenBytes = 0
 
   constructor(truth: Truth, check: Check) {
     this.#truth = truth
@@ -31,6 +33,7 @@ export class Joining implements Part {
 
   take(fact: Fact, process: Process): void {
     if (/^(set|deleted|added|said|saw)$/.test(fact.is)) this.#writers.add(process)
+    if (fact.is === 'set' || fact.is === 'said') this.#writtenBytes += fact.bytes
     if (fact.is === 'set' || fact.is === 'added') this.#setters.add(process)
     else if (fact.is === 'started') for (const set of [this.#setters, this.#warned]) set.delete(process)
     else if (fact.is === 'unshared') this.#warned.add(process)
@@ -46,8 +49,15 @@ export class Joining implements Part {
     const truth = this.#truth
     if (!truth.isExact || (process.isReleased && !truth.isCalm)) return this.#check.excuse('joinTime')
     const ms = truth.now - process.startedAt
-    const limit = (truth.isCalm ? joinMs : troubledJoinMs) + truth.delaySince(process.startedAt)
+    const limit = (truth.isCalm ? joinMs : troubledJoinMs) + truth.delaySince(process.startedAt) + this.#transferMs
     this.#check('joinTime', ms <= limit, () => `${process.label} took ${ms} ms`)
+  }
+
+  /** A lowered `queuedBytesHigh` also shrinks the simulated kernel's buffers, which limit the bytes per round trip. */
+  get #transferMs(): number {
+    const { thresholds, latencyMs } = this.#truth.world
+    const roundTrips = this.#writtenBytes / kernelBufferBytes(thresholds.queuedBytesHigh ?? Infinity)
+    return roundTrips * 2 * latencyMs[1]
   }
 
   #checkResult(process: Process, { isComplete, isFounder }: FactOf<'joined'>): void {
