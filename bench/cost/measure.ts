@@ -26,6 +26,8 @@ const steadyV8 = [
   '--initial-old-space-size=1024',
   '--no-incremental-marking',
   '--no-short-builtin-calls',
+  // V8 decides this from where a few early collections happen to fall, which moves a count by up to 7%.
+  '--no-allocation-site-pretenuring',
 ]
 
 /** Runs a workload with both packages, on the same ports and with the same seeds. */
