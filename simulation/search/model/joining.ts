@@ -13,6 +13,8 @@ const patienceMs = 5_000
 const lookUpMs = 3_800
 /** Longest stop of the last peer. */
 const lastStopMs = 1_100
+/** How long a rejection stays in effect. Until it expires, new peers wait for the rejected peer instead of founding. */
+const rejectionMs = 30_000
 
 /** The results of `joined()`, and the `stop()` of a lone peer. `holders.ts` knows what a peer must hold then. */
 export class Joining implements Part {
@@ -69,7 +71,9 @@ export class Joining implements Part {
       this.#check('rejected', !isComplete, () => `${label} is complete, although its seeds reject it`)
     }
     if (!isComplete) {
-      const hadTrouble = !truth.reach.isFaultless(startedAt) || others.some(({ endings }) => endings > 0)
+      const isTroubled = (other: Process): boolean =>
+        other.endings > 0 || (this.#rejectedAt.get(other) ?? -Infinity) + rejectionMs >= startedAt
+      const hadTrouble = !truth.reach.isFaultless(startedAt) || others.some(isTroubled)
       return this.#check('founding', hadTrouble, () => `${label} has given up without a fault`)
     }
     if (isFounder === true || process.metAt.size === 0) this.#founded(process, others)
