@@ -30,6 +30,7 @@ async function withApp(t: Test, program: string) {
   await work.waitFor('apps/zoo/w')
   return {
     peer,
+    work,
     host,
     ask: (input: unknown) => work.request('apps/zoo/w', input).catch(() => 'failed'),
     notes: () => readFileSync(join(app, 'notes'), 'utf8').split('\n').slice(0, -1),
@@ -71,10 +72,10 @@ const programs = {
 for (const [kind, program] of Object.entries(programs)) {
   t.test(`a ${kind} that computes begins no task after the grace, and can still clean up`, async (t) => {
     const cleanUp = `process.on('SIGTERM', () => (note('clean'), process.exit()))`
-    const { peer, ask, notes, release, losses } = await withApp(t, `${cleanUp}\n${program}`)
+    const { peer, work, ask, notes, release, losses } = await withApp(t, `${cleanUp}\n${program}`)
     // the tasks fill the channel, so that their cancellations wait behind them
     const answers = Promise.all([1, 2, 3, 4, 5, 6].map((id) => ask({ id, padding: 'x'.repeat(200_000) })))
-    await until(() => notes().length === 1)
+    await until(() => notes().length === 1 && work.stats.inflight === 6)
     await warningsOf(() => Promise.all([peer.stop({ grace: 50 }), answers.then(release)]))
     t.strictSame([notes(), losses()], [['1', 'clean'], [['calls', 6]]])
   })
