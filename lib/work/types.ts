@@ -28,7 +28,7 @@ export interface Call<Chunk = unknown> {
    * without waiting, up to a limit.
    *
    * @throws A `TelepathineError` with code `ERR_OVERLOAD` if too much data is buffered for a slow caller; `ERR_ABORTED`
-   *   if the call has already ended; `ERR_VALUE` or `ERR_TOO_LARGE`.
+   *   if the call has already ended; `ERR_STOPPED` if a shutdown has abandoned it; `ERR_VALUE` or `ERR_TOO_LARGE`.
    */
   emit(chunk: Chunk): Promise<void>
 }

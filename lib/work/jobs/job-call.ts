@@ -53,9 +53,15 @@ export class JobCall implements Call, HandlerContext {
     return this.interruption === 'given back'
   }
 
-  async emit(chunk: unknown): Promise<void> {
-    if (this.isGivenBack) throw this.signal.reason as Error
-    this.lastChunk = chunk
+  emit(chunk: unknown): Promise<void> {
+    if (!this.isGivenBack) {
+      this.lastChunk = chunk
+      return Promise.resolve()
+    }
+    const rejected = Promise.reject(this.signal.reason as Error)
+    // Handlers often report progress without awaiting it, and an unhandled rejection would crash the shutdown.
+    rejected.catch(() => undefined)
+    return rejected
   }
 
   /** Gives the job back: aborts the handler and the calls that it made. */

@@ -1,4 +1,7 @@
+import { setImmediate } from 'node:timers/promises'
 import t from 'tap'
+import { deferred } from '../../../lib/common/async/wait.js'
+import type { Call } from '../../../lib/work/index.js'
 import { long } from '../../fixtures/long.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { forEver, queuedCrew } from '../fixtures/simulated.js'
@@ -176,4 +179,26 @@ long('a cancelled predecessor that expires in the step of its waiter causes a wa
     warned,
     cancelled.map((token) => new RegExp(`unknown job ${token}, which counts as done for the job [\\w-]{24}`)),
   )
+})
+
+t.test('an emit after shutdown has abandoned the job rejects, but needs no handler', async (t) => {
+  const { crew, sim } = await queuedCrew(2)
+  const [producer, worker] = [crew.work(0), crew.work(1)]
+  const started = deferred<Call>()
+  const handler = (_: unknown, call: Call): unknown => {
+    started.resolve(call)
+    return forEver()
+  }
+  worker.serve('encode', handler, { durable: true })
+  const token = await crew.value(producer.enqueue('encode', '', { attempts: 1 }))
+  const call = await crew.value(started.promise)
+  await crew.value(sim.peers[1]!.stop({ grace: 100 }))
+
+  // An unhandled rejection fails the test.
+  void call.emit(1)
+  await t.rejects(call.emit(2), { code: 'ERR_STOPPED' })
+  await setImmediate()
+
+  producer.serve('encode', (_, { attempt }) => attempt, { durable: true })
+  t.equal(await crew.value(producer.outcome(token)), 1)
 })
