@@ -31,9 +31,9 @@ export class VirtualClock implements Clock {
     this.#epoch = epoch
   }
 
-  /** Number of timers that are still to run. */
+  /** Number of timers that are still to run. A crash discards them all. */
   get pending(): number {
-    return this.#pending
+    return this.#machine.epoch === this.#epoch ? this.#pending : 0
   }
 
   get simulated(): SimulatedProcess {

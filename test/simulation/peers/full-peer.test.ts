@@ -35,3 +35,20 @@ t.test('writes and events during a graceful shutdown are not reported as violati
   t.strictSame(heard, ['during the shutdown', 'while restarting'])
   t.strictSame(sim.violations, [])
 })
+
+t.test('a crash during a graceful shutdown is not reported as a violation', async (t) => {
+  const sim = new Simulation({ peers: 3, seed: 1 })
+  const [caller, worker] = sim.peers as [Telepathine, Telepathine]
+  new Dispatcher(worker).serve('hang', () => new Promise(() => {}))
+  const work = new Dispatcher(caller)
+  await sim.run(3_000)
+  const failed = t.rejects(work.request('hang'), { code: 'ERR_PEER_LOST' })
+  await sim.run(100)
+
+  void worker.stop({ grace: 5_000 })
+  await sim.run(200)
+  sim.crash(1)
+  await sim.run(10_000)
+  await failed
+  t.strictSame(sim.violations, [])
+})
