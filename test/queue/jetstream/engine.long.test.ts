@@ -413,13 +413,15 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     )
     await server.kill()
     await server.start()
+    // NATS 2.9 restores the discarded letter, and the engine removes it again once it has reconnected.
+    await until(async () => (await counting.dead('s', 9)).every(({ token }) => token !== 'dead-0'))
     t.strictSame(
       await count(),
       [
         ['s', 4],
         ['other', 0],
       ],
-      'discarded ones do not return after a crash',
+      'discarded ones are not counted after crash recovery',
     )
   })
 })
