@@ -1,5 +1,5 @@
 import { defaultLimits } from './plan.js'
-import { commands, limits, mostRunning, when, type Switch } from './rewrite.js'
+import { commands, does, limits, mostRunning, when, type Switch } from './rewrite.js'
 
 /**
  * Faults that the search has found and that are not mended yet. Each has a switch that takes its trigger out of all
@@ -26,6 +26,17 @@ export const openFaults: Readonly<Record<string, Switch>> = {
     const isMixed = new Set(plan.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS)).size > 1
     return isMixed ? { ...plan, world: { ...plan.world, thresholds } } : plan
   },
+  /**
+   * In legacy mode, a push on a slow link can chase a growing log while the other logs wait. A lowered
+   * `introductionBytes` delays the members' capabilities, which puts a joining peer in that mode.
+   */
+  'legacy-push-starves-a-join': when(
+    (plan) => plan.steps.some(({ op }) => op === 'throttle') && does((command) => 'pace' in command)(plan),
+    (plan) => {
+      const { introductionBytes: _, ...thresholds } = plan.world.thresholds
+      return { ...plan, world: { ...plan.world, thresholds } }
+    },
+  ),
   /** With signed logs, a forgotten peer returns only on direct contact, which is rare unless it is a neighbour. */
   'signed-peers-return-slowly': when(
     ({ world, steps }) => world.signed === true && mostRunning(steps) > 5,
