@@ -45,7 +45,8 @@ function holdAnswer(tapped: Tapped, text: string): Promise<(code?: string) => vo
 
 const restart = t.test('operations wait for a server that restarts, and a stop does not', options, async (t) => {
   const server = await postgres()
-  const pooler = await pgbouncer(server)
+  // Otherwise PgBouncer can hold a background statement past the queue's 5 s limit, which fails waiting operations.
+  const pooler = await pgbouncer(server, ['query_wait_timeout = 1'])
   t.teardown(() => pooler.remove().then(() => server.remove()))
   const sources = [server.url + patient, pooler.url + patient].flatMap((connectionString) => [
     connectionString,
