@@ -153,11 +153,19 @@ export class Transfers {
       const session = this.reclaim(claim)
       if (session === undefined) continue
       this.#sessions.delete(session)
-      const handled = senders.map((uid): [string, number] => {
-        return [uid, Math.max(this.#positions.numberOf(uid), session.handled?.get(uid) ?? 0)]
-      })
-      if (!this.#isInDoubt) packer.add(session, handled, this.#clock.now())
+      if (!this.#isInDoubt) packer.add(session, this.#handled(session, senders), this.#clock.now())
     }
     return packer.parcel
+  }
+
+  /** Returns the number of the last packet from each sender that the session's next holder doesn't have to add. */
+  #handled(session: ClientSession, senders: readonly string[]): [uid: string, number: number][] {
+    const handled = new Map(senders.map((uid) => [uid, this.#positions.numberOf(uid)]))
+    // After a fast deploy, the session can have packets from a sender that neither server has met. Without that entry,
+    // they would look like a gap when a later holder learns of the sender.
+    for (const [uid, number] of session.handled ?? []) {
+      if (number > this.#positions.numberOf(uid)) handled.set(uid, number)
+    }
+    return [...handled]
   }
 }

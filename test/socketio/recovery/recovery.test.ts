@@ -175,6 +175,29 @@ t.test('sessions pass from each server that closes or stops to the next', async 
   t.strictSame(client.socket.data, { name: 'x' })
 })
 
+for (const count of [2, 4]) {
+  t.test(`a session can move through ${count} servers that never met one of its senders`, async (t) => {
+    const [cluster, client, a, b, c] = await setup()
+    b.io.emit('news', 1)
+    for (const { io, peer } of [b, c]) await cluster.finish(io.close().then(() => peer.stop()))
+    const first = cluster.add()
+    await cluster.sim.run(200)
+    await cluster.finish(a.io.close())
+    await cluster.connect(first, client)
+    for (let i = 1; i < count; i++) {
+      await cluster.drop(client)
+      await cluster.connect(cluster.add(), client)
+    }
+    // The first new server gives up waiting for the sender's packets after 5 s, and checks its sessions for gaps.
+    for (const server of [first, cluster.servers.at(-1)!]) {
+      await cluster.drop(client)
+      await cluster.connect(server, client)
+      await cluster.sim.run(6_000)
+      t.strictSame([client.isOpen, client.runs], [true, [[0, 1]]])
+    }
+  })
+}
+
 t.test('a server that has lost packets ends the sessions and connections that needed them', async (t) => {
   const [cluster, away, a, b] = await setup()
   const staying = await cluster.connect(a)
