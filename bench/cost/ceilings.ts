@@ -1,5 +1,5 @@
 /** The release that the sources are compared with. */
-export const baseline = '1.7.0'
+export const baseline = '1.8.0'
 
 /**
  * The highest allowed ratio of each row to the baseline. A gain lowers its ceiling. A commit may raise a ceiling only

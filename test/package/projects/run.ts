@@ -2,7 +2,7 @@
  * Uses a packed tarball in new projects of the newest Next.js and NestJS, and of NestJS 10, with the settings that the
  * guides name. NestJS 12 needs Node.js 24.9 or newer for Jest.
  *
- *     node --import tsx test/package/projects/run.ts telepathine-1.8.0.tgz [next] [nest] [nest10]
+ *     node --import tsx test/package/projects/run.ts telepathine-1.9.0-dev.tgz [next] [nest] [nest10]
  */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'

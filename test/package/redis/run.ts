@@ -1,7 +1,7 @@
 /**
  * Sends the same requests to the adapters of a packed tarball and to their counterparts on a real Redis.
  *
- *     node --import tsx test/package/redis/run.ts telepathine-1.8.0.tgz
+ *     node --import tsx test/package/redis/run.ts telepathine-1.9.0-dev.tgz
  */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
