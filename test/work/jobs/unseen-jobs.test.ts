@@ -1,3 +1,4 @@
+import sinon from 'sinon'
 import t from 'tap'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { warningsOf } from '../../fixtures/warnings.js'
@@ -27,7 +28,7 @@ async function setUp() {
     const all = await warningsOf(() => world.settle(run()).then(() => world.run(3_000)))
     return all.filter((text) => text.includes('progress'))
   }
-  return { world, add, worker, token, warnings }
+  return { world, queue, add, worker, token, warnings }
 }
 
 for (const [name, read] of Object.entries(reads)) {
@@ -80,4 +81,25 @@ t.test('a job that waits for a slot causes no warning, on its worker or elsewher
   t.strictSame(await warnings(async () => t.equal((await worker.work.job(token))?.state, 'running')), [])
   const { work } = await add(worker.peer.name)
   t.strictSame(await warnings(() => work.progress(token)), [])
+})
+
+t.test('polling progress() reads the queue once in 2 s, however many users poll', async (t) => {
+  const { world, add, queue } = await setUp()
+  const { peer, work } = await add()
+  const tokens = await world.settle(Promise.all(Array.from({ length: 50 }, () => work.enqueue('it'))))
+  const find = sinon.spy(queue.of(peer).engine, 'find')
+  for (let round = 0; round < 50; round++) {
+    await world.settle(Promise.all(tokens.map((token) => work.progress(token))))
+    await world.run(100)
+  }
+  t.equal(find.callCount, 3)
+})
+
+t.test('a poller is warned about a job that was still waiting at its first poll', async (t) => {
+  const { world, add, worker, warnings } = await setUp()
+  worker.work.serve('later', forEver, { durable: true })
+  const { work } = await add()
+  const token = await world.settle(work.enqueue('later', 1, { delay: 500 }))
+  t.strictSame(await warnings(() => work.progress(token)), [])
+  t.equal((await warnings(() => work.progress(token))).length, 1)
 })
