@@ -74,7 +74,37 @@ const grace = 20_000
 const stopsAfterWithdrawal: Record<string, Stop> = {
   'peer.stop({ grace })': ({ peer }) => peer.stop({ grace }),
   'peer.stop({ grace }) with work.stop()': ({ peer, work }) => Promise.all([peer.stop({ grace }), work.stop()]),
+  'work.stop(), then peer.stop({ grace })': ({ peer, work }) => work.stop().then(() => peer.stop({ grace })),
+  'work.stop({ grace }), then peer.stop({ grace })': ({ peer, work }) =>
+    work.stop({ grace }).then(() => peer.stop({ grace })),
+  'an unawaited work.stop(), then peer.stop({ grace: 0 })': ({ peer, work }) =>
+    Promise.all([work.stop(), peer.stop({ grace: 0 })]),
+  'work.stop() alongside a second dispatcher, then peer.stop({ grace })': async ({ peer, work }) => {
+    const second = new Dispatcher(peer)
+    await work.stop()
+    await Promise.all([peer.stop({ grace }), second.stop()])
+  },
+  'replacing the dispatcher, then peer.stop({ grace })': async ({ peer, work }) => {
+    await work.stop()
+    new Dispatcher(peer).workers('price')
+    await peer.stop({ grace })
+  },
 }
+
+t.test('a withdrawal delays neither work.stop() nor a much later graceful shutdown', async (t) => {
+  const durations: number[] = []
+  for (const withdraws of [true, false]) {
+    const { sim, peer, work } = await setUp(2)
+    const startedAt = sim.now()
+    if (withdraws) await work.serve('price', String)()
+    await work.stop()
+    t.equal(sim.now(), startedAt)
+    await sim.run(2_000)
+    void peer.stop({ grace }).then(() => durations.push(sim.now() - startedAt))
+    await sim.run(5_000)
+  }
+  t.ok(durations[0] < durations[1] + 50, durations.join(' and '))
+})
 
 for (const [name, stop] of Object.entries(stopsAfterWithdrawal)) {
   t.test(`${name} right after a withdrawal loses no calls`, async (t) => {
