@@ -1,6 +1,5 @@
 /** Joins the counts of a queue with the workers of the cluster. */
 import type { Survey } from '../../queue/engine.js'
-import { durableLaterTag } from '../routing/adverts.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
 import type { QueueInfo, QueueOverview } from '../types.js'
 import { decodeJob } from './job.js'
@@ -9,7 +8,7 @@ import { decodeJob } from './job.js'
 export function durableWorkers(registry: ServiceRegistry): Map<string, string[]> {
   const workers = new Map<string, string[]>()
   for (const name of new Set(registry.summary().map(({ service }) => service))) {
-    const durable = registry.endpoints(name).filter(({ offer, tags }) => offer.durable || tags.has(durableLaterTag))
+    const durable = registry.endpoints(name).filter(({ isDurable }) => isDurable)
     const peers = durable.map(({ peer }) => peer)
     if (peers.length > 0) workers.set(name, peers)
   }

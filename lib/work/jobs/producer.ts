@@ -2,6 +2,7 @@ import { CallTrace } from '../tracing.js'
 import type { EnqueueOptions } from '../types.js'
 import { encodeJob, type JobRecord, type StoredValue } from './job.js'
 import { dedupeId, keyedToken, newToken } from './token.js'
+import type { DurableCheck } from './durable-check.js'
 import type { JobStore } from './job-store.js'
 import { OutcomeCounts } from '../stats.js'
 import type { PeerPort } from '../../peer/port.js'
@@ -23,13 +24,15 @@ export class Producer {
   readonly #port: PeerPort
   readonly #store: JobStore
   readonly #health: QueueHealth
+  readonly #durableCheck: DurableCheck
   /** For each id of `dedupe` with a blob under way: resolves when its last call has gone to the engine. */
   readonly #uploads = new Map<string, Promise<unknown>>()
 
-  constructor(port: PeerPort, store: JobStore, health: QueueHealth) {
+  constructor(port: PeerPort, store: JobStore, health: QueueHealth, durableCheck: DurableCheck) {
     this.#port = port
     this.#store = store
     this.#health = health
+    this.#durableCheck = durableCheck
   }
 
   async enqueue(name: string, input: unknown, options: EnqueueOptions): Promise<string> {
@@ -44,6 +47,7 @@ export class Producer {
     try {
       const token = await (trace === undefined ? add() : trace.follow(add))
       this.enqueued.add(name, undefined)
+      this.#durableCheck.enqueued(name, token)
       return token
     } catch (error) {
       const code = error instanceof TelepathineError ? error.code : 'ERR_QUEUE'

@@ -5,6 +5,7 @@ import type { PeerPort } from '../../peer/port.js'
 import { need } from '../../queue/capabilities.js'
 import type { Engine, NewJob } from '../../queue/engine.js'
 import { dueTimes, isAhead, type Moment } from './due-times.js'
+import type { DurableCheck } from '../jobs/durable-check.js'
 import { encodeJob, encodeOutcome } from '../jobs/job.js'
 import { keyedToken } from '../jobs/token.js'
 import type { Schedule, ScheduleStore } from './schedule-store.js'
@@ -23,13 +24,15 @@ export class Issuer {
   readonly #port: PeerPort
   readonly #engine: Engine
   readonly #store: ScheduleStore
+  readonly #durableCheck: DurableCheck | undefined
   /** The names with jobs that consumers hold, and when they were requested; unix milliseconds. */
   #busy: { readonly atMs: number; readonly names: Promise<ReadonlySet<string>> } | undefined
 
-  constructor(port: PeerPort, engine: Engine, store: ScheduleStore) {
+  constructor(port: PeerPort, engine: Engine, store: ScheduleStore, durableCheck?: DurableCheck) {
     this.#port = port
     this.#engine = engine
     this.#store = store
+    this.#durableCheck = durableCheck
   }
 
   /** Issues jobs that are due. Resolves to whether there were any; the schedule has to be read again then. */
@@ -56,6 +59,7 @@ export class Issuer {
     const last = { token: jobs.at(-1)?.token ?? schedule.token, issuedAt: times.at(-1) ?? schedule.issuedAt }
     // A conflict needs no retry: the peer that wrote first has issued these jobs.
     await this.#store.write(id, revision, { ...schedule, ...due.progress, ...last }, jobs)
+    if (jobs[0] !== undefined) this.#durableCheck?.enqueued(name, jobs[0].token)
     return true
   }
 

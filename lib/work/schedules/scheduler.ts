@@ -5,6 +5,7 @@ import { type Timetable, timetableOf, timeText, type When, whenOf } from '../../
 import type { PeerPort } from '../../peer/port.js'
 import type { Engine, NewJob } from '../../queue/engine.js'
 import { type Moment, nextTime, passedOver, type Progress, ScheduleClock } from './due-times.js'
+import type { DurableCheck } from '../jobs/durable-check.js'
 import { Issuer } from './issuer.js'
 import { decodeOutcome, jobError } from '../jobs/job.js'
 import { newToken } from '../jobs/token.js'
@@ -32,6 +33,7 @@ export interface SchedulerDeps {
   readonly port: PeerPort
   readonly engine: Engine
   readonly identity?: QueueIdentity
+  readonly durableCheck?: DurableCheck
 }
 
 /** A stretch of unix time in which a schedule has nothing to issue. */
@@ -68,7 +70,7 @@ export class Scheduler {
     this.#deps = deps
     this.#slices = new ClockedSlices(deps.port.clock, schedulesPerTurn)
     this.#store = new ScheduleStore(deps.engine, this.#slices)
-    this.#issuer = new Issuer(deps.port, deps.engine, this.#store)
+    this.#issuer = new Issuer(deps.port, deps.engine, this.#store, deps.durableCheck)
     this.#clock = new ScheduleClock(deps.port.clock)
   }
 

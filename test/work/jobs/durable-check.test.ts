@@ -1,0 +1,74 @@
+import t from 'tap'
+import { Dispatcher, openQueue } from '../../../lib/work/index.js'
+import { warningsOf } from '../../fixtures/warnings.js'
+import { World } from '../../fixtures/world.js'
+import { forEver } from '../fixtures/simulated.js'
+
+/** A producer that serves `mail` without `durable: true`. */
+async function setUp() {
+  const world = new World()
+  const queue = await openQueue('memory:')
+  const add = async (...seeds: string[]) => {
+    const peer = await world.settle(world.peer(0, seeds).start().ready())
+    return { peer, work: new Dispatcher(peer, { queue }) }
+  }
+  const { peer, work } = await add()
+  const withdraw = work.serve('mail', String)
+  /** The warnings about the option that `run` causes within 10 s. */
+  const warnings = async (run: () => Promise<unknown>): Promise<string[]> => {
+    const all = await warningsOf(() => world.settle(run()).then(() => world.run(10_000)))
+    return all.filter((text) => text.includes('durable: true'))
+  }
+  return { add, peer, work, withdraw, warnings }
+}
+
+t.test('a process is warned once about each job name that it serves without durable: true', async (t) => {
+  const { work, warnings } = await setUp()
+  work.serve('sms', String)
+  const enqueue = () => Promise.all(['mail', 'mail', 'sms'].map((name) => work.enqueue(name)))
+  t.match(await warnings(enqueue), { length: 2, 0: /"mail"/, 1: /"sms"/ })
+  t.strictSame(await warnings(enqueue), [])
+})
+
+t.test('the jobs of a schedule cause the warning too', async (t) => {
+  const { work, warnings } = await setUp()
+  t.equal((await warnings(() => work.schedule('mail', 1_000))).length, 1)
+})
+
+for (const options of [{}, { grace: 1_000 }]) {
+  t.test(`a script that calls stop(${JSON.stringify(options)}) immediately is warned`, async (t) => {
+    const { peer, work, warnings } = await setUp()
+    t.equal((await warnings(() => work.enqueue('mail').then(() => peer.stop(options)))).length, 1)
+  })
+}
+
+t.test("there is no warning about a name that the process doesn't serve", async (t) => {
+  const { work, warnings } = await setUp()
+  t.strictSame(await warnings(() => work.enqueue('other')), [])
+})
+
+t.test('there is no warning if a worker joins right after the job was enqueued', async (t) => {
+  const { add, peer, work, warnings } = await setUp()
+  ;(await add(peer.name)).work.serve('mail', String, { durable: true })
+  t.strictSame(await warnings(() => work.enqueue('mail', 1, { delay: 60_000 })), [])
+})
+
+for (const [state, handler] of Object.entries({ finished: String, running: forEver })) {
+  t.test(`there is no warning if the job is ${state} on a worker outside the cluster`, async (t) => {
+    const { add, work, warnings } = await setUp()
+    ;(await add()).work.serve('mail', handler, { durable: true })
+    t.strictSame(await warnings(() => work.enqueue('mail')), [])
+  })
+}
+
+t.test('there is no warning if the process starts to consume the jobs itself', async (t) => {
+  const { peer, work, withdraw, warnings } = await setUp()
+  const run = async () => {
+    const token = await work.enqueue('mail')
+    await withdraw()
+    work.serve('mail', String, { durable: true })
+    await work.outcome(token)
+    await peer.stop({ grace: 1_000 })
+  }
+  t.strictSame(await warnings(run), [])
+})
