@@ -148,7 +148,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     const { rooms, except = [], flags = {} } = opts
     const { type, data, id } = packet
     const isCounted = isRecoverable(packet, flags) && !flags.local
-    const isForOwnSockets = isCounted && rooms.size > 0 && [...rooms].every((room) => this.nsp.sockets.has(room))
+    const isForOwnSockets = rooms.size > 0 && [...rooms].every((room) => this.nsp.sockets.has(room))
     const number = isCounted && !isForOwnSockets ? this.#positions.next : undefined
     // A packet with an id is not forwarded, because only a client of this server can acknowledge it.
     if (!flags.local && id === undefined) {
@@ -160,9 +160,9 @@ export class TelepathineAdapter extends ClusterAdapter {
           [...rooms],
           [...except],
           payload.flags,
-          isForOwnSockets ? uncounted : number,
+          isCounted && isForOwnSockets ? uncounted : number,
         ]
-        this.#hub.publish(this.#server, content, flags.volatile)
+        this.#hub.publish(this.#server, content, flags.volatile, isForOwnSockets)
       }
       if (number !== undefined) this.#positions.sent()
     }

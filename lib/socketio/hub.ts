@@ -6,7 +6,7 @@ import type { PeerObserver, PeerPort } from '../peer/port.js'
 import { Discovery, type Searcher } from './discovery.js'
 import { magic, partHeadBytes, readHead, toParts, version } from './frame.js'
 import { decodeMessage, encodeMessage, Kind } from './message.js'
-import { RemotePeer } from './remote-peer.js'
+import { type Importance, RemotePeer } from './remote-peer.js'
 import type { StopRegistry } from '../peer/stop-registry.js'
 
 /** Name of the advert of a peer with Socket.IO servers. Its value is the version of their frames. */
@@ -71,6 +71,8 @@ export class AdapterHub implements PeerObserver {
   #isStopped = false
   /** Whether a stop waits for acknowledgements. */
   #isStopWaiting = false
+  /** Packets that were emitted after the last flush, while other servers were running. */
+  #latePackets = 0
   #cancelAcknowledge: (() => void) | undefined
   #cancelCheck: (() => void) | undefined
 
@@ -191,26 +193,29 @@ export class AdapterHub implements PeerObserver {
    * The sender may be closed.
    *
    * @param isVolatile whether a peer that cannot take it at once does without
+   * @param isOptional whether the message is addressed only to the sender's own clients, so nobody would miss it
    * @throws as {@link encodeMessage}
    */
-  publish(server: LocalServer, content: unknown, isVolatile = false): void {
+  publish(server: LocalServer, content: unknown, isVolatile = false, isOptional = false): void {
     if (!this.hasReceivers(server)) return
     const { cluster, local } = this.#groups.get(server.group) ?? newGroup(server.group)
     const message = encodeMessage([Kind.message, server.uid, content])
     const parts = toParts(message)
+    const importance = isVolatile || isOptional ? 'optional' : 'packet'
+    if (importance === 'packet' && this.hasLeft(server)) this.#latePackets++
     for (const other of local) if (other !== server) this.#loopBack(message, other)
     for (const peer of this.#remotes.values()) {
-      if (peer.isIn(cluster) && (!isVolatile || peer.isReady)) this.#postFrom(server, peer, parts)
+      if (peer.isIn(cluster) && (!isVolatile || peer.isReady)) this.#postFrom(server, peer, parts, importance)
     }
     if (!isVolatile && this.#discovery.isJoining) this.#discovery.keep({ uid: server.uid, group: server.group, parts })
   }
 
   /** Sends a response to one other server. @throws as {@link encodeMessage} */
-  respond(server: LocalServer, to: string, content: unknown): void {
+  respond(server: LocalServer, to: string, content: unknown, importance?: Importance): void {
     const message = encodeMessage([Kind.response, server.uid, content, to])
     const local = this.#local.get(to)
     if (local !== undefined) return this.#loopBack(message, local)
-    for (const peer of this.#remotes.values()) if (peer.servers.has(to)) this.#post(peer, toParts(message))
+    for (const peer of this.#remotes.values()) if (peer.servers.has(to)) this.#post(peer, toParts(message), importance)
   }
 
   // ---- events of the peer
@@ -220,6 +225,7 @@ export class AdapterHub implements PeerObserver {
     this.#isAdvertised = this.#isStopWaiting = this.#isStopped = false
     for (const server of this.#local.values()) if (this.hasLeft(server)) server.rejoined?.()
     this.#leftGroups.clear()
+    this.#latePackets = 0
     this.#discovery.started()
     this.#check()
   }
@@ -227,7 +233,7 @@ export class AdapterHub implements PeerObserver {
   #handOverAndDeliver(): Promise<void> | undefined {
     const steps = [...this.#local.values()].map((server) => server.handOver?.())
     const first = [...steps, this.#discovery.joined()].filter((step) => step !== undefined)
-    const isPending = [...this.#remotes.values()].some((peer) => peer.isAlive && peer.hasPackets)
+    const isPending = [...this.#remotes.values()].some((peer) => peer.isAwaited)
     if (first.length === 0 && !isPending) return undefined
     this.#isStopWaiting = true
     return Promise.all(first)
@@ -260,6 +266,21 @@ export class AdapterHub implements PeerObserver {
     for (const peer of this.#remotes.values()) this.#forget(peer)
     this.#discovery.end()
     this.#isStopped = true
+  }
+
+  stopped(): void {
+    const count = this.#latePackets
+    this.#latePackets = 0
+    // A restart still delivers them.
+    if (this.#port.isStarting) return
+    this.#port.reporter.report({
+      code: 'ERR_STOPPED',
+      subject: 'Socket.IO stop',
+      cause: "Socket.IO packets that were emitted while this peer was leaving the cluster didn't reach other servers",
+      remedy: 'clear any timers that emit, and either pass grace to stop() or await io.close() first',
+      lost: 'packets',
+      count,
+    })
   }
 
   notices(batch: readonly Notice[]): void {
@@ -459,16 +480,21 @@ export class AdapterHub implements PeerObserver {
   }
 
   /** A peer takes messages only from listed servers. So a closed server is listed again until the next flush. */
-  #postFrom({ uid, group }: Pick<LocalServer, 'uid' | 'group'>, peer: RemotePeer, parts: readonly Uint8Array[]): void {
+  #postFrom(
+    { uid, group }: Pick<LocalServer, 'uid' | 'group'>,
+    peer: RemotePeer,
+    parts: readonly Uint8Array[],
+    importance?: Importance,
+  ): void {
     if (!this.#local.has(uid) && !peer.relisted.has(uid)) {
       peer.relisted.add(uid)
       this.#post(peer, toParts(encodeMessage([Kind.opened, uid, group])), 'control')
     }
-    this.#post(peer, parts)
+    this.#post(peer, parts, importance)
   }
 
-  #post(peer: RemotePeer, parts: readonly Uint8Array[], kind: 'packet' | 'control' = 'packet'): void {
-    if (!peer.add(parts, kind === 'packet')) {
+  #post(peer: RemotePeer, parts: readonly Uint8Array[], importance?: Importance): void {
+    if (!peer.add(parts, importance)) {
       this.#port.reporter.report({
         code: 'ERR_OVERLOAD',
         subject: peer.name,

@@ -11,6 +11,15 @@ const heldBytesMax = 2 * messageBytesMax
 const lastBacklogBytes = defaultLimits.linkBytesMax - (2 << 20)
 
 /**
+ * Decides how a shutdown treats an unacknowledged message:
+ *
+ * - `packet`: It waits for the message, and warns if it may be lost.
+ * - `optional`: It waits, but doesn't warn, because no client misses a packet without it.
+ * - `control`: It does neither. The message changes the list of servers.
+ */
+export type Importance = 'packet' | 'optional' | 'control'
+
+/**
  * Another peer with Socket.IO servers, and the messages from and to it. A message is kept until the peer acknowledges
  * it, and sent again after a lost connection.
  */
@@ -43,8 +52,9 @@ export class RemotePeer {
   #isCongested = false
   /** The oldest part at the latest check. It is overdue if the next check finds it again. */
   #checked = 0
-  /** Number of the last part that carries a packet, as opposed to a change in the list of servers. */
+  /** The numbers of the last part that carries a packet, and of the last part that a shutdown waits for. */
   #lastPacket = 0
+  #lastAwaited = 0
 
   /** @param firstNumber of the parts for this peer; above all that it may have received */
   constructor(name: string, port: PeerPort, firstNumber: number, deliver: (message: Buffer) => void) {
@@ -75,6 +85,11 @@ export class RemotePeer {
     return this.#lastPacket >= this.#outbox.first
   }
 
+  /** Whether a shutdown has to wait for an acknowledgment. */
+  get isAwaited(): boolean {
+    return this.isAlive && this.#lastAwaited >= this.#outbox.first
+  }
+
   /**
    * Whether the peer gets the messages of a Socket.IO cluster. It gets those of all namespaces, because the notice of a
    * new one may still be on its way.
@@ -100,10 +115,11 @@ export class RemotePeer {
   }
 
   /** Adds a message, to be sent by {@link RemotePeer.flush}. Returns false when too many are not acknowledged. */
-  add(parts: readonly Uint8Array[], isPacket = true): boolean {
+  add(parts: readonly Uint8Array[], importance: Importance = 'packet'): boolean {
     if (!this.#isOpen) return true
     if (!this.#outbox.share(parts)) return false
-    if (isPacket) this.#lastPacket = this.#outbox.end - 1
+    if (importance === 'packet') this.#lastPacket = this.#outbox.end - 1
+    if (importance !== 'control') this.#lastAwaited = this.#outbox.end - 1
     return true
   }
 
@@ -123,7 +139,7 @@ export class RemotePeer {
 
   /** Resolves when the peer has acknowledged the present packets or has failed, after `ms` at most. */
   async delivered(ms: number): Promise<void> {
-    if (this.isAlive && this.hasPackets) await this.#outbox.flushed(this.#port.clock, ms)
+    if (this.isAwaited) await this.#outbox.flushed(this.#port.clock, ms)
   }
 
   /** The peer has failed or left. */

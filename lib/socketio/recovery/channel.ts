@@ -1,4 +1,5 @@
 import type { AdapterHub, LocalServer } from '../hub.js'
+import type { Importance } from '../remote-peer.js'
 import type { Position, Positions } from './positions.js'
 
 /** Instead of the type of a response: a message of this file. Servers of 1.1.0 ignore it. */
@@ -110,7 +111,9 @@ export class RecoveryChannel {
     const { id, method, body, status } = message as Message
     this.#learn(from, status)
     if (method === undefined) return this.#pending.get(id)?.end({ body, status })
-    this.#send(from, { id, body: await this.handlers.get(method)?.(body as never, from) })
+    // Only the response to a claim carries packets.
+    const importance = method === 'claim' ? 'packet' : 'optional'
+    this.#send(from, { id, body: await this.handlers.get(method)?.(body as never, from) }, importance)
   }
 
   lost(uid: string): void {
@@ -147,10 +150,10 @@ export class RecoveryChannel {
     })
   }
 
-  #send(to: string, message: Omit<Message, 'status'>): void {
+  #send(to: string, message: Omit<Message, 'status'>, importance: Importance = 'optional'): void {
     const { servers } = this
     const silent = this.#positions.others(([uid, , ageMs]) => ageMs < this.windowMs && !servers.includes(uid))
     const status: Status = { own: this.#positions.own, servers, silent }
-    this.#hub.respond(this.#server, to, [recoveryType, { ...message, status }])
+    this.#hub.respond(this.#server, to, [recoveryType, { ...message, status }], importance)
   }
 }
