@@ -136,6 +136,25 @@ t.test('a hook that is given up causes a warning, also in a plain stop of the pe
   }
 })
 
+type HookHost = Awaited<ReturnType<typeof hostWithHook>>
+const hookRemedies: Record<string, [stop: (host: HookHost) => Promise<unknown>, remedy: RegExp]> = {
+  'peer.stop()': [({ peer }) => peer.stop(), /higher timeoutMS/],
+  'peer.stop({ grace })': [({ peer }) => peer.stop({ grace: 20_000 }), /higher timeoutMS/],
+  'work.stop({ grace })': [({ work }) => work.stop({ grace: 1_000 }), /longer grace/],
+  'overlapping shutdowns': [
+    ({ peer, work }) => Promise.all([work.stop({ grace: 20_000 }), peer.stop({ grace: 20_000 })]),
+    /higher timeoutMS/,
+  ],
+  'a shutdown that outlasts the hook timeout': [({ peer }) => peer.stop({ timeoutMS: 90_000 }), /in a method$/],
+}
+
+for (const [name, [stop, remedy]] of Object.entries(hookRemedies)) {
+  t.test(`the warning about an abandoned hook names the limit that applies to ${name}`, async (t) => {
+    const host = await hostWithHook(60_000)
+    t.match(await warningsOf(() => host.cluster.until(stop(host))), [remedy])
+  })
+}
+
 t.test('the time for hooks does not prolong the wait for a caller that is cut off', async (t) => {
   const { cluster, entities } = await hostWithHook(0)
   cluster.options = { entities: { host: false } }
