@@ -3,6 +3,9 @@ import type { Components } from './components.js'
 import type { GossipConfig } from './config.js'
 import type { EffectQueue } from './effect-queue.js'
 
+/** Covers every kind of write, because they all share the backlog. */
+export const backlogRemedy = "wait for the peer's drain event before you write more, or await each publish() in pub/sub"
+
 type Sender = Pick<Components, 'broadcast' | 'flow'>
 
 /**
@@ -29,8 +32,7 @@ export class Backpressure {
     if (pending < this.#config.maxBacklogBytes) return
     this.#isSaturated = true
     this.refused++
-    const advice = 'wait for drain when set or say return false'
-    throw new TelepathineError('ERR_OVERLOAD', `${pending} bytes wait to be sent, the most allowed; ${advice}`)
+    throw new TelepathineError('ERR_OVERLOAD', `the send backlog is full at ${pending} bytes; ${backlogRemedy}`)
   }
 
   /** Call it after a write. If it returns false, the writer should wait for the `drain` notice. */

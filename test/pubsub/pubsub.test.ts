@@ -79,6 +79,23 @@ t.test('a refused message reaches no subscriber', async (t) => {
   t.strictSame(own, [])
 })
 
+t.test('an overloaded publish() advises awaiting each call, which works', async (t) => {
+  const { sim, a } = await cluster()
+  const publish = () => pubsub(a).publish('c', Buffer.alloc(1_000_000))
+  const burst = t.rejects(Promise.all(Array.from({ length: 100 }, publish)), {
+    code: 'ERR_OVERLOAD',
+    message: /await each publish\(\)/,
+  })
+  await sim.run(1_000)
+  await burst
+  let published = 0
+  const loop = async () => {
+    for (; published < 100; published++) await publish()
+  }
+  await Promise.all([loop(), sim.run(5_000)])
+  t.equal(published, 100)
+})
+
 t.test('publish resolves with a warning if the message cannot leave', async (t) => {
   const { sim, a } = await cluster()
   portOf(a).markEvents = () => () => true

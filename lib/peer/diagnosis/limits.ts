@@ -1,3 +1,4 @@
+import { backlogRemedy } from '../../gossip/backpressure.js'
 import type { CheckDeps } from './deps.js'
 
 /** The check interval. The cost of counting grows with the number of peers. */
@@ -36,7 +37,7 @@ export class LimitCheck {
       kind: 'limit',
       subject: 'backlog',
       cause: 'a limit is reached: writes failed with ERR_OVERLOAD, because too much waits to be sent',
-      remedy: 'wait for the event drain when set or say return false',
+      remedy: backlogRemedy,
     })
   }
 

@@ -33,7 +33,8 @@ export class EarlyEvents {
   add(event: Omit<EarlyEvent, 'data'>, bytes: BorrowedBytes): void {
     const size = this.#bytes + bytes.length
     if (size > this.#bytesMax) {
-      throw new TelepathineError('ERR_OVERLOAD', `${size} bytes of events wait for the start, over maxEventBytes`)
+      const cause = `${size} bytes of events are waiting for the peer to start, which exceeds maxEventBytes`
+      throw new TelepathineError('ERR_OVERLOAD', `${cause}; await ready() first`)
     }
     this.#bytes = size + entryOverheadBytes
     this.#events.push({ ...event, data: Uint8Array.from(bytes) })
