@@ -21,6 +21,7 @@ export const ceilings: Readonly<Record<string, Readonly<Record<string, number>>>
   job: { trips: 1, statements: 1.02 },
   delivery: { trips: 1, statements: 1.02 },
   backlog: { trips: 1.02 },
+  polling: { trips: 0.05 },
   session: { reading: 1, writing: 1 },
   set: { instructions: 1.05 },
   spreading: { datagrams: 1.02, bytes: 1.05 },

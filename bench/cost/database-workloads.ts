@@ -37,6 +37,23 @@ export async function backlog(stage: Stage, url: string): Promise<Counts> {
   return { trips: trips / jobs }
 }
 
+export async function polling(stage: Stage, url: string): Promise<Counts> {
+  const users = 50
+  const database = new CountedDatabase(url)
+  const work = await dispatcherOn(stage, database)
+  await meet(stage, database)
+  const token = await work.enqueue('import', input)
+  const poll = async (): Promise<void> => {
+    const isDone = work.progress(token).then(() => true)
+    // The peer also asks itself about the job, and that response needs a timer.
+    while (!(await Promise.race([isDone, database.rested()]))) stage.time.step()
+  }
+  const { trips } = await database.medians(1, async () => {
+    for (let user = 0; user < users; user++) await poll()
+  })
+  return { trips }
+}
+
 export async function session(stage: Stage, url: string): Promise<Counts> {
   const database = new CountedDatabase(url)
   const queue = await stage.library.openQueue(database.pool())

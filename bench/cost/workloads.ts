@@ -42,6 +42,7 @@ export const workloads: Readonly<Record<string, Workload>> = {
   job: onDatabase('job', 'a peer enqueues a job on PostgreSQL, runs it and reads its outcome'),
   delivery: onDatabase('delivery', 'a job on PostgreSQL for an idle worker on another peer'),
   backlog: onDatabase('backlog', 'one of 30 waiting jobs on PostgreSQL, at concurrency 1'),
+  polling: onDatabase('polling', '50 calls of progress() for a waiting job on PostgreSQL'),
   session: onDatabase('session', 'round trips to PostgreSQL of a request with a session'),
   set: { kind: 'instructions', about: 'a set reaches all of 8 peers, one at a time', prepare: singleSets },
   spreading: { kind: 'traffic', about: 'a set reaches all of 8 peers, one at a time', count: spreading },
