@@ -1,4 +1,5 @@
 import { counter, each, type Family, gauge } from '../metrics/families.js'
+import { uncounted } from '../metrics/zeros.js'
 import { standingStates, type Standing } from './rollout/wants.js'
 
 /** Apps that are shown apart at the most. */
@@ -23,6 +24,7 @@ export function appFamilies(
         const name = shown++ < appsMax ? app : otherApp
         counts[name] = (counts[name] ?? 0) + count
       }
+      for (const app of uncounted(failures, states.keys(), appsMax)) counts[app] ??= 0
       return each('app', counts)
     }),
   ]

@@ -1,5 +1,7 @@
+import { errorCodes } from '../common/errors.js'
 import type { Problems } from '../peer/health/problems.js'
-import { counter, each, type Family, gauge } from './families.js'
+import { counter, each, type Family, gauge, type Labels } from './families.js'
+import { lossCodes, withZeros } from './zeros.js'
 
 /** The metrics of what is wrong with a peer. */
 export function problemFamilies(problems: Problems): Family[] {
@@ -8,11 +10,17 @@ export function problemFamilies(problems: Problems): Family[] {
     counter('problems_total', 'Problems of this peer that have begun, by kind.', ['kind'], () =>
       each('kind', problems.begun),
     ),
-    counter('losses_total', 'Things that this peer has reported as lost.', ['what', 'code'], () =>
-      Array.from(problems.losses.values(), ({ what, code, count }) => [{ what, code }, count] as const),
-    ),
+    counter('losses_total', 'Things that this peer has reported as lost.', ['what', 'code'], () => losses(problems)),
     counter('warnings_total', 'Warnings of this peer and its process, by code.', ['code'], () =>
-      Array.from(problems.warnings, ([code, count]) => [{ code }, count] as const),
+      Array.from(withZeros(problems.warnings, errorCodes), ([code, count]) => [{ code }, count] as const),
     ),
   ]
+}
+
+function* losses(problems: Problems): Iterable<readonly [Labels, number]> {
+  const sums = [...problems.losses.values()]
+  for (const [what, codes] of Object.entries(lossCodes)) {
+    const counts = sums.filter((sum) => sum.what === what).map(({ code, count }) => [code, count] as const)
+    for (const [code, count] of withZeros(counts, codes)) yield [{ what, code }, count]
+  }
 }

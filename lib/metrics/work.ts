@@ -2,6 +2,7 @@ import { isSystems } from '../peer/names.js'
 import { otherService, type OutcomeCounts } from '../work/stats.js'
 import type { MessageRouter } from '../work/wire/message-router.js'
 import { counter, type Family, gauge, histogram, type Labels, only } from './families.js'
+import { callCodes, enqueueCodes, serveCodes, uncounted, withZeros } from './zeros.js'
 
 /** Services with a label of their own, as in {@link OutcomeCounts}. The others share `_other`. */
 const servicesMax = 64
@@ -15,7 +16,7 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
       'calls_total',
       'Finished calls from this peer, by outcome: ok or an error code.',
       ['service', 'outcome'],
-      () => outcomes(called()),
+      () => outcomes(called(), callCodes),
     ),
     histogram('call_duration_seconds', 'Duration of calls from this peer.', ['service'], () => durations(called())),
     gauge('calls_pending', 'Calls from this peer in progress.', [], () => only(router()?.client.pending ?? 0)),
@@ -35,7 +36,7 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
       'serves_total',
       'Calls to this peer that finished or were refused, by outcome.',
       ['service', 'outcome'],
-      () => outcomes(served()),
+      () => outcomes(served(), serveCodes, servedNames(router())),
     ),
     counter('pushes_dropped_total', 'Pushes that this peer accepted and never began.', [], () =>
       only(router()?.server.counts.dropped ?? 0),
@@ -52,7 +53,7 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
       'enqueues_total',
       'Jobs that this peer enqueued, by outcome: ok or an error code.',
       ['service', 'outcome'],
-      () => outcomes(router()?.durable?.producer.enqueued.services ?? new Map()),
+      () => outcomes(router()?.durable?.producer.enqueued.services ?? new Map(), enqueueCodes),
     ),
     gauge('serve_held_bytes', 'Input bytes of calls that wait or are being received.', [], () =>
       only(router()?.server.counts.heldBytes ?? 0),
@@ -64,11 +65,21 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
   ]
 }
 
-function* outcomes(services: OutcomeCounts['services']): Iterable<readonly [Labels, number]> {
-  for (const [service, { ok, failed }] of services) {
+/** @param expected services that are exported even before their first call */
+function* outcomes(
+  services: OutcomeCounts['services'],
+  codes: readonly string[],
+  expected: readonly string[] = [],
+): Iterable<readonly [Labels, number]> {
+  for (const service of [...services.keys(), ...uncounted(services, expected, servicesMax)]) {
+    const { ok = 0, failed = [] } = services.get(service) ?? {}
     yield [{ service, outcome: 'ok' }, ok]
-    for (const [outcome, count] of failed) yield [{ service, outcome }, count]
+    for (const [outcome, count] of withZeros(failed, codes)) yield [{ service, outcome }, count]
   }
+}
+
+function servedNames(router: MessageRouter | undefined): string[] {
+  return [...(router?.server.services.keys() ?? [])].filter((service) => !isSystems(service))
 }
 
 function durations(services: OutcomeCounts['services']) {

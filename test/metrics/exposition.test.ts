@@ -183,6 +183,47 @@ t.test('at most 64 services and apps have their own label, with any characters i
   t.equal(valueOf(found, 'app_failures_total', { app: '_other' }), 136)
 })
 
+t.test('losses, warnings and the outcomes of known services and apps start at 0', async (t) => {
+  const crew = await Crew.of(2)
+  crew.work(1).serve('mail', (isBad: boolean) => {
+    if (isBad) throw new Error('no such mailbox')
+  })
+  await crew.sim.run(100)
+  const [caller, worker] = [everything(crew.peer(0)), everything(crew.peer(1))]
+  const before = await exposed(worker)
+  t.equal(valueOf(before, 'losses_total', { what: 'dead_letters', code: 'ERR_HANDLER' }), 0)
+  t.equal(valueOf(before, 'losses_total', { what: 'pushes', code: 'ERR_HANDLER' }), 0)
+  t.equal(valueOf(before, 'warnings_total', { code: 'ERR_OPTION' }), 0)
+  for (const outcome of ['ok', 'ERR_HANDLER', 'ERR_BUSY']) {
+    t.equal(valueOf(before, 'serves_total', { service: 'mail', outcome }), 0)
+  }
+  await crew.settles(crew.work(0).push('mail', true))
+  await crew.sim.run(100)
+  t.equal(valueOf(await exposed(worker), 'losses_total', { what: 'pushes', code: 'ERR_HANDLER' }), 1)
+  t.equal(valueOf(await exposed(caller), 'calls_total', { service: 'mail', outcome: 'ERR_TIMEOUT' }), 0)
+  const apps = await exposed(appFamilies(new Map([['a/b', 'running']]), new Map()))
+  t.equal(valueOf(apps, 'app_failures_total', { app: 'a/b' }), 0)
+})
+
+t.test('a loss with an unexpected code is exported too', async (t) => {
+  const crew = await Crew.of(1)
+  portOf(crew.peer(0)).problems.count({ lost: 'files', code: 'ERR_PORT', subject: '', cause: '', count: 3 })
+  t.equal(valueOf(await exposed(everything(crew.peer(0))), 'losses_total', { what: 'files', code: 'ERR_PORT' }), 3)
+})
+
+t.test('zeros stay within the limit of 64 services, and make room for services that are called', async (t) => {
+  const crew = await Crew.of(2)
+  for (let i = 0; i < 100; i++) crew.work(1).serve(`service ${i}`, () => i)
+  await crew.sim.run(100)
+  const [, worker = []] = [0, 1].map((peer) => everything(crew.peer(peer)))
+  await crew.value(crew.work(0).request('service 99'))
+  const found = await exposed(worker)
+  const samples = found.find(({ name }) => name === 'telepathine_serves_total')?.samples ?? []
+  t.equal(new Set(samples.map(({ labels }) => labels.get('service'))).size, 65)
+  t.equal(valueOf(found, 'serves_total', { service: 'service 99', outcome: 'ok' }), 1)
+  t.equal(valueOf(found, 'serves_total', { service: '_other', outcome: 'ERR_HANDLER' }), 0)
+})
+
 t.test('the parser and the checks of these tests find faults', async (t) => {
   const bad = (family: Family): Promise<string[]> => exposed([family]).then((found) => found.flatMap(lint))
   t.match(await bad(counter('things', 'x', [], () => [[{}, 1]])), [/without _total/])
@@ -233,8 +274,12 @@ t.test('the Grafana dashboard uses all metrics, and no others', async (t) => {
       seen.add(family?.name ?? '')
       const known = ['job', 'instance', 'le', 'quantile', ...(family?.labels ?? [])]
       const used = [...matchers.matchAll(/(\w+)\s*(?:=~|!~|!=|=)\s*"/g)].map(([, label = '']) => label)
+      // Counters are joined with the start time by target, before the outer aggregation.
+      const isJoined = name === 'telepathine_start_time_seconds' && expr.includes('on (job, instance)')
       const grouped = [...expr.matchAll(/\bby \(([^)]*)\)/g)].flatMap(([, labels = '']) => labels.split(/,\s*/))
-      for (const label of [...used, ...grouped]) t.ok(known.includes(label), `${label} of ${name} in ${expr}`)
+      for (const label of isJoined ? used : [...used, ...grouped]) {
+        t.ok(known.includes(label), `${label} of ${name} in ${expr}`)
+      }
     }
     t.equal(count(expr, '('), count(expr, ')'), expr)
     t.equal(count(expr, '{'), count(expr, '}'), expr)
@@ -243,6 +288,20 @@ t.test('the Grafana dashboard uses all metrics, and no others', async (t) => {
     [...families.keys()].filter((name) => !seen.has(name)),
     [],
   )
+})
+
+t.test('the Grafana queries for errors and losses include the first sample of a series', async (t) => {
+  const { panels } = JSON.parse(readFileSync(join(docs, 'grafana.json'), 'utf8')) as {
+    readonly panels: readonly { readonly targets?: readonly { readonly expr: string }[] }[]
+  }
+  const counters =
+    /(?:rate|increase)\((telepathine_(?:calls|serves|enqueues|app_failures|problems|losses|warnings)_total\{.*?\})/g
+  const queries = panels.flatMap(({ targets = [] }) => targets.map(({ expr }) => expr))
+  for (const expr of queries) {
+    for (const [, series = ''] of expr.matchAll(counters)) {
+      t.ok(expr.includes(`(${series} unless ${series} offset $__rate_interval)`), series)
+    }
+  }
 })
 
 function count(text: string, character: string): number {

@@ -1,0 +1,63 @@
+/**
+ * The series that are exported before their first event. `increase()` and `rate()` need an earlier sample, so they miss
+ * whatever a series has counted when it first appears.
+ */
+import { errorCodes, type ErrorCode } from '../common/errors.js'
+import type { LostThing } from '../common/warnings.js'
+import { otherService } from '../work/stats.js'
+
+/** The codes for invalid arguments, which are thrown before a call is counted. */
+const argumentCodes: ReadonlySet<ErrorCode> = new Set(['ERR_PORT', 'ERR_ADDRESS', 'ERR_KEY', 'ERR_OPTION'])
+
+/** The codes with which a call can fail. */
+export const callCodes = errorCodes.filter((code) => !argumentCodes.has(code))
+
+/** The codes with which a worker can finish or reject a call. The omitted ones arise only at the caller. */
+export const serveCodes = callCodes.filter(
+  (code) => !['ERR_OVERLOAD', 'ERR_STOPPED', 'ERR_ABORTED', 'ERR_QUEUE'].includes(code),
+)
+
+/** The codes with which `enqueue` can fail. */
+export const enqueueCodes: readonly ErrorCode[] = [
+  'ERR_VALUE',
+  'ERR_OPTION',
+  'ERR_TOO_LARGE',
+  'ERR_OVERLOAD',
+  'ERR_STOPPED',
+  'ERR_QUEUE',
+]
+
+/** The codes with which each kind of loss is reported. */
+export const lossCodes: Readonly<Record<LostThing, readonly ErrorCode[]>> = {
+  writes: ['ERR_STOPPED', 'ERR_TIMEOUT'],
+  requests: ['ERR_STOPPED'],
+  calls: ['ERR_STOPPED', 'ERR_TIMEOUT'],
+  pushes: callCodes,
+  jobs: ['ERR_STOPPED', 'ERR_TIMEOUT', 'ERR_QUEUE'],
+  dead_letters: ['ERR_VALUE', 'ERR_TIMEOUT', 'ERR_ABORTED', 'ERR_DENIED', 'ERR_PEER_LOST', 'ERR_HANDLER'],
+  predecessors: ['ERR_OPTION'],
+  leaders: ['ERR_STOPPED'],
+  states: ['ERR_NO_WORKER', 'ERR_TIMEOUT', 'ERR_QUEUE'],
+  packets: ['ERR_OVERLOAD', 'ERR_STOPPED', 'ERR_PEER_LOST'],
+  messages: ['ERR_KEY', 'ERR_VALUE', 'ERR_TOO_LARGE', 'ERR_OVERLOAD', 'ERR_STOPPED', 'ERR_TIMEOUT', 'ERR_PEER_LOST'],
+  files: ['ERR_STOPPED', 'ERR_DENIED'],
+}
+
+/** Adds a count of 0 for each expected name that has none. */
+export function withZeros(
+  counts: Iterable<readonly [string, number]>,
+  expected: readonly string[],
+): Map<string, number> {
+  return new Map([...expected.map((name) => [name, 0] as const), ...counts])
+}
+
+/**
+ * The expected services or apps that have no counts yet. They only fill the places that the counted ones leave free,
+ * so they never displace one. The rest are represented by `_other`.
+ */
+export function uncounted(counted: ReadonlyMap<string, unknown>, expected: Iterable<string>, max: number): string[] {
+  const missing = [...expected].filter((name) => !counted.has(name))
+  const room = Math.max(0, max - counted.size)
+  const names = missing.length > room ? [...missing.slice(0, room), otherService] : missing
+  return [...new Set(names)].filter((name) => !counted.has(name))
+}
