@@ -47,7 +47,7 @@ export class LiveFeed {
   readonly #queue: QueueStatus
   readonly #tables: LiveTables
   readonly #history: History
-  readonly #membershipUpdates = new MembershipUpdates()
+  readonly #membershipUpdates: MembershipUpdates
   readonly #activity: ActivityStream
   readonly #clients = new Set<LiveClient>()
   readonly #server = new WebSocketServer({
@@ -77,6 +77,7 @@ export class LiveFeed {
     this.#deps = deps
     const { port, members } = deps
     this.#queue = new QueueStatus(deps.queue, () => port.clock.wall())
+    this.#membershipUpdates = new MembershipUpdates({ clock: port.clock, view: port.state.view })
     this.#tables = new LiveTables({ port, members, queue: this.#queue, membershipUpdates: this.#membershipUpdates })
     this.#history = new History({ port, firstSeen: (name) => members.firstSeen(name) })
     this.#activity = new ActivityStream(port)
@@ -130,6 +131,7 @@ export class LiveFeed {
     this.#unobserve()
     for (const client of this.#clients) client.end(1001, 'the peer stops')
     this.#pause()
+    this.#membershipUpdates.clear()
   }
 
   #remove(client: LiveClient): void {
@@ -158,7 +160,6 @@ export class LiveFeed {
     this.#cancelTick?.()
     this.#cancelTick = undefined
     this.#tables.pause()
-    this.#membershipUpdates.clear()
     this.#changes.clear()
     this.#changeCount = 0
   }
@@ -190,7 +191,7 @@ export class LiveFeed {
     const { port } = this.#deps
     this.#tickedAt = port.clock.now()
     this.#queue.update()
-    this.#activity.membershipUpdates(this.#membershipUpdates.update(port.state.membershipMessages(), this.#tickedAt))
+    this.#activity.membershipUpdates(this.#membershipUpdates.update(port.state.membershipMessages()))
     yield
     const tables = yield* this.#tables.update()
     const { state: queue } = this.#queue
@@ -251,8 +252,11 @@ export class LiveFeed {
   }
 
   #sampleLater(): void {
-    this.#cancelSample = this.#deps.port.clock.after(sampleMs, () => {
+    const { port } = this.#deps
+    this.#cancelSample = port.clock.after(sampleMs, () => {
       this.#sample = this.#history.sample()
+      // The reporter of a suspicion may be gone by the time a client connects.
+      if (this.#clients.size === 0) this.#membershipUpdates.update(port.state.membershipMessages())
       this.#sampleLater()
     })
   }

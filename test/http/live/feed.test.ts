@@ -207,6 +207,17 @@ t.test(
   },
 )
 
+t.test('the first client sees a suspicion whose reporter has restarted since', async (t) => {
+  const a = await served(t)
+  const suspicion = { id: 'a', by: 'gone:1', about: 'lost:1', verdict: 'dead', incarnation: 1, beat: 1 }
+  const logs = [[{ ...suspicion, at: Date.now(), stands: true }]]
+  t.capture(portOf(a).state, 'membershipMessages', () => logs.shift() ?? [])
+  await until(() => logs.length === 0)
+  const client = await new FeedClient(t, a).hello({})
+  await client.until(() => client.mirror.rumours.size === 1)
+  t.match([...client.mirror.rumours.values()], [{ by: 'gone:1', about: 'lost:1', verdict: 'dead' }])
+})
+
 t.test('a new want keeps the waiting activity entries that it matches', async (t) => {
   const a = await served(t)
   const client = await new FeedClient(t, a).hello({ stream: {} })
