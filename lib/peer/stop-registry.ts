@@ -60,6 +60,8 @@ export class StopRegistry {
   readonly #ownStops = new Map<PendingStop, Promise<void>>()
   #phase: StopPhase = 'none'
   #neededCallsAt = 0
+  /** Wakes the polling loops, whose timers would outlive a shutdown that `start()` has cut short. */
+  #ended = new AbortController()
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -104,7 +106,7 @@ export class StopRegistry {
   async awaitOwnStops(leftMs: () => number): Promise<void> {
     while (this.#ownStops.size > 0 && leftMs() > 0) {
       if (leftMs() <= lastWorkMs) for (const stop of this.#ownStops.keys()) stop.retireFully?.()
-      await sleep(this.#clock, pollMs)
+      await sleep(this.#clock, pollMs, this.#ended.signal)
     }
   }
 
@@ -157,11 +159,13 @@ export class StopRegistry {
   /** The peer has stopped, or starts again. A drain goes on, as a start does not cancel it. */
   end(): void {
     if (this.isFinishing) this.#phase = 'none'
+    this.#ended.abort()
+    this.#ended = new AbortController()
   }
 
   async #untilIdle(isOver: () => boolean): Promise<void> {
     for (;;) {
-      await sleep(this.#clock, pollMs)
+      await sleep(this.#clock, pollMs, this.#ended.signal)
       if (isOver()) return
       if (this.#needsCalls()) this.#neededCallsAt = this.#clock.now()
       else if (!this.#isBusy()) {
