@@ -52,3 +52,48 @@ t.test('a crash during a graceful shutdown is not reported as a violation', asyn
   await failed
   t.strictSame(sim.violations, [])
 })
+
+t.test('start() during stop() is not reported as a violation', async (t) => {
+  for (const options of [{}, { grace: 1_000 }]) {
+    for (const delayMs of [0, 1, 2, 4, 20]) {
+      const sim = new Simulation({ peers: 3, seed: 1 })
+      const [reader, peer] = sim.peers as [Telepathine, Telepathine]
+      const heard: unknown[] = []
+      reader.hear('step', (step) => heard.push(step))
+      peer.set('old', true)
+      await sim.run(2_000)
+
+      void peer.stop(options)
+      if (delayMs > 0) await sim.run(delayMs)
+      peer.start(() => peer.set('started', true))
+      peer.set('color', 'green')
+      peer.delete('old')
+      peer.say('step', 'restarting')
+      await sim.run(8_000)
+      const keys = reader.getRemoteKeys(peer.name).sort()
+      const when = `${delayMs} ms after stop(${JSON.stringify(options)})`
+      t.strictSame([sim.violations, keys, heard], [[], ['color', 'started'], ['restarting']], when)
+    }
+  }
+})
+
+t.test('start() leaves no timer behind when it cuts a grace period short', async (t) => {
+  for (const stopsFirst of ['peer', 'dispatcher']) {
+    const sim = new Simulation({ peers: 3, seed: 1, latencyMs: [0.1, 0.2] })
+    const [caller, worker] = sim.peers as [Telepathine, Telepathine]
+    const serving = new Dispatcher(worker)
+    serving.serve('hang', () => new Promise(() => {}))
+    const work = new Dispatcher(caller)
+    await sim.run(3_000)
+    const failed = t.rejects(work.request('hang'))
+    await sim.run(100)
+
+    if (stopsFirst === 'dispatcher') void serving.stop({ grace: 5_000 })
+    void worker.stop(stopsFirst === 'peer' ? { grace: 5_000 } : {})
+    await sim.run(201)
+    worker.start()
+    await sim.run(10_000)
+    await failed
+    t.strictSame(sim.violations, [], stopsFirst)
+  }
+})
