@@ -5,6 +5,7 @@ import { sleep, within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { messageOf, toError } from '../../common/thrown.js'
+import { whyUnreachable, withReconnectFailure } from '../unreachable.js'
 import { BrokerConnection, type OperationLimits } from './connection.js'
 
 const log = createDebug('telepathine:queue')
@@ -39,6 +40,8 @@ export class BrokerClient {
   #connection: BrokerConnection | undefined
   /** Aborts the connection that is being opened. */
   #connecting: AbortController | undefined
+  /** Why the last attempt to replace a lost connection failed. Undefined while connected. */
+  #reconnectFailure: string | undefined
   isClosed = false
 
   constructor(deps: BrokerClientDeps) {
@@ -100,7 +103,8 @@ export class BrokerClient {
       failed: (cause) => {
         if (cause instanceof TelepathineError) throw cause
         if (this.isClosed || Date.now() > until) {
-          throw new TelepathineError('ERR_QUEUE', `RabbitMQ: ${messageOf(cause)}`, { cause })
+          const message = withReconnectFailure(`RabbitMQ: ${messageOf(cause)}`, this.#reconnectFailure)
+          throw new TelepathineError('ERR_QUEUE', message, { cause })
         }
         log('%s', messageOf(cause))
       },
@@ -145,7 +149,12 @@ export class BrokerClient {
     const connect = async (): Promise<void> => {
       if (!this.isClosed) await this.connect()
     }
-    await retry(connect, { timers: aliveTimers, pauseMs: againMs, failed: (error) => log('%s', messageOf(error)) })
+    const failed = (error: unknown): void => {
+      this.#reconnectFailure = this.isClosed ? undefined : whyUnreachable(error)
+      log('%s', messageOf(error))
+    }
+    await retry(connect, { timers: aliveTimers, pauseMs: againMs, failed })
+    this.#reconnectFailure = undefined
     this.#deps.reconnected()
   }
 }

@@ -22,10 +22,9 @@
  */
 import type { ConsumeMessage } from 'amqplib'
 import { TelepathineError } from '../../common/errors.js'
-import { messageOf } from '../../common/thrown.js'
-import { whyUntrusted } from '../authorities.js'
 import { decodeDeadLetter, encodeDeadLetter } from '../dead-letter.js'
 import { isSuccess } from '../predecessors.js'
+import { whyUnreachable } from '../unreachable.js'
 import { browse, type BrowseOptions } from './browse.js'
 import { BrokerClient, type Connect, transferFactor } from './broker.js'
 import { BrokerDeliveries } from './deliveries.js'
@@ -82,7 +81,7 @@ export async function open(url: string, settings: EngineSettings, persistMs = pe
   } catch (cause) {
     await engine.close()
     address.username = address.password = ''
-    const message = `RabbitMQ at ${address.href} cannot be used: ${whyUntrusted(cause) ?? messageOf(cause)}`
+    const message = `RabbitMQ at ${address.href} cannot be used: ${whyUnreachable(cause)}`
     throw new TelepathineError('ERR_QUEUE', message, { cause })
   }
 }

@@ -48,8 +48,6 @@ import type { MsgHdrs, NatsConnection } from '@nats-io/transport-node'
 import { aliveTimers } from '../../common/async/timers.js'
 import { settledWithin } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
-import { messageOf } from '../../common/thrown.js'
-import { whyUntrusted } from '../authorities.js'
 import { decodeDeadLetter } from '../dead-letter.js'
 import type {
   AddResult,
@@ -70,6 +68,7 @@ import type {
   NewJob,
   OutcomeListener,
 } from '../engine.js'
+import { whyUnreachable } from '../unreachable.js'
 import { startWatch } from '../watch.js'
 import { readDeadLetters } from './dead-letters.js'
 import { StreamDeliveries } from './deliveries.js'
@@ -121,7 +120,7 @@ export async function open(
     return engine
   } catch (cause) {
     await (engine ?? nc)?.close()
-    const message = `JetStream at ${withoutLogin(url)} cannot be used: ${whyUntrusted(cause) ?? messageOf(cause)}`
+    const message = `JetStream at ${withoutLogin(url)} cannot be used: ${whyUnreachable(cause)}`
     throw new TelepathineError('ERR_QUEUE', message, { cause })
   }
 }

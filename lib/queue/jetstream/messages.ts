@@ -5,7 +5,9 @@ import { sleep } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
+import { withReconnectFailure } from '../unreachable.js'
 import { isMissing, isRefusal, ServerCode } from './codes.js'
+import { watchReconnects } from './reconnects.js'
 import { inBatches, NatsRequests } from './requests.js'
 
 const log = createDebug('telepathine:queue')
@@ -79,6 +81,7 @@ export class Messages {
   readonly #requests: NatsRequests
   readonly #newHeaders: () => MsgHdrs
   readonly #name: string
+  readonly #reconnectFailure: () => string | undefined
   /** The headers that every outcome has. The client checks each character of new ones. */
   #noneBefore: MsgHdrs | undefined
 
@@ -88,6 +91,7 @@ export class Messages {
     this.#newHeaders = newHeaders
     this.#requests = new NatsRequests(nc, tryMs)
     this.#name = name
+    this.#reconnectFailure = watchReconnects(nc)
   }
 
   close(): void {
@@ -343,7 +347,7 @@ export class Messages {
   /** Repeats a request while the server is away, and creates missing streams. */
   persist<T>(request: () => Promise<T>, { restores = true } = {}): Promise<T> {
     const ms = this.isReplicated ? replicatedPersistMs : persistMs
-    return persist(request, () => this.isClosed, restores ? this.restore : undefined, ms)
+    return persist(request, () => this.isClosed, restores ? this.restore : undefined, ms, this.#reconnectFailure)
   }
 }
 
@@ -368,6 +372,7 @@ export async function persist<T>(
   isClosed: () => boolean = () => false,
   restore?: () => Promise<void>,
   ms = persistMs,
+  reconnectFailure?: () => string | undefined,
 ): Promise<T> {
   const until = Date.now() + ms
   for (;;) {
@@ -377,7 +382,8 @@ export async function persist<T>(
     } catch (cause) {
       repair = isMissing(cause) ? restore : undefined
       if (isClosed() || Date.now() > until || (isRefusal(cause) && repair === undefined)) {
-        throw new TelepathineError('ERR_QUEUE', `JetStream: ${messageOf(cause)}`, { cause })
+        const message = withReconnectFailure(`JetStream: ${messageOf(cause)}`, reconnectFailure?.())
+        throw new TelepathineError('ERR_QUEUE', message, { cause })
       }
       log('%s', messageOf(cause))
     }

@@ -1,0 +1,37 @@
+import type { NatsConnection } from '@nats-io/transport-node'
+import { dropOldest } from '../../common/pure/bounded.js'
+import { whyUnreachable } from '../unreachable.js'
+
+/** The most servers whose failures are remembered. A cluster can announce any number of addresses. */
+const serversMax = 16
+
+/** The client's internal method that resolves a server's name, connects and logs in. */
+interface Dialer {
+  _doDial?: (server: { readonly listen: string }) => Promise<void>
+}
+
+/**
+ * Returns a function that tells why the client can't reconnect, or undefined while no attempt has failed.
+ *
+ * The client's status events omit DNS, TCP and TLS errors, so this observes its internal method. A test connection of
+ * our own would leak, because the client doesn't close a socket whose server never greets it. If a later client lacks
+ * the method, only the explanation is lost.
+ */
+export function watchReconnects(nc: NatsConnection): () => string | undefined {
+  // Kept per server, so that one that is down doesn't hide that the others reject the login.
+  const failures = new Map<string, string>()
+  const { protocol } = nc as { protocol?: Dialer }
+  const dial = protocol?._doDial?.bind(protocol)
+  if (protocol === undefined || dial === undefined) return () => undefined
+  protocol._doDial = async (server) => {
+    try {
+      await dial(server)
+      failures.clear()
+    } catch (error) {
+      failures.set(server.listen, whyUnreachable(error))
+      dropOldest(failures, serversMax)
+      throw error
+    }
+  }
+  return () => (failures.size === 0 ? undefined : [...new Set(failures.values())].join(', '))
+}

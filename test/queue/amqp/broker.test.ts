@@ -1,0 +1,39 @@
+import { EventEmitter } from 'node:events'
+import type { ChannelModel } from 'amqplib'
+import t from 'tap'
+import { messageOf } from '../../../lib/common/thrown.js'
+import { BrokerClient } from '../../../lib/queue/amqp/broker.js'
+import { until } from '../../fixtures/until.js'
+
+/** A connection whose channels do nothing. */
+function fakeModel(): EventEmitter & ChannelModel {
+  const createChannel = async (): Promise<EventEmitter> => new EventEmitter()
+  const methods = { createChannel, createConfirmChannel: createChannel, close: async () => undefined }
+  return Object.assign(new EventEmitter(), methods) as unknown as EventEmitter & ChannelModel
+}
+
+t.test('errors say why reconnecting fails, until it succeeds', async (t) => {
+  let model = fakeModel()
+  let obstacle: Error | undefined
+  const broker = new BrokerClient({
+    connect: () => (obstacle === undefined ? Promise.resolve((model = fakeModel())) : Promise.reject(obstacle)),
+    persistMs: 50,
+    turnQueue: 'turn',
+    prepare: async () => undefined,
+    reconnected: () => undefined,
+  })
+  t.teardown(() => broker.close())
+  await broker.connect()
+  const reaches = (expected: string): Promise<void> =>
+    until(async () => (await broker.persist(() => Promise.reject(new Error('failed'))).catch(messageOf)) === expected)
+
+  // Node.js reports a host with several addresses like this.
+  obstacle = new AggregateError([new Error('connect ECONNREFUSED ::1:5672')], '')
+  model.emit('close')
+  await reaches('RabbitMQ: not connected; reconnecting failed: connect ECONNREFUSED ::1:5672')
+  obstacle = new Error('ACCESS_REFUSED')
+  await reaches('RabbitMQ: not connected; reconnecting failed: ACCESS_REFUSED')
+  obstacle = undefined
+  await reaches('RabbitMQ: failed')
+  t.pass('the reason follows the outage')
+})

@@ -1,0 +1,32 @@
+import { connect, headers } from '@nats-io/transport-node'
+import { jetstreamManager } from '@nats-io/jetstream'
+import t from 'tap'
+import { messageOf } from '../../../lib/common/thrown.js'
+import { Messages } from '../../../lib/queue/jetstream/messages.js'
+import { fileMs } from '../../fixtures/limits.js'
+import { until } from '../../fixtures/until.js'
+import { missing, nats } from '../fixtures/servers.js'
+
+t.setTimeout(fileMs)
+
+t.test('errors say why reconnecting fails, until it succeeds', { skip: missing('nats-server') ?? false }, async (t) => {
+  const server = await nats()
+  t.teardown(() => server.remove())
+  const reconnects = { maxReconnectAttempts: -1, reconnectTimeWait: 20, ignoreAuthErrorAbort: true }
+  const nc = await connect({ servers: server.url, user: 'app', pass: 'old-secret', ...reconnects })
+  t.teardown(() => nc.close())
+  const messages = new Messages(nc, await jetstreamManager(nc), headers, 'q')
+  // The server's refusals aren't retried, so the error comes immediately.
+  const refusal = Object.assign(new Error('refused'), { code: 10_003 })
+  const reaches = (expected: string): Promise<void> =>
+    until(async () => (await messages.persist(() => Promise.reject(refusal)).catch(messageOf)) === expected)
+
+  await server.kill()
+  await reaches('JetStream: refused; reconnecting failed: connection refused')
+  await server.start(['--user', 'app', '--pass', 'new-secret'])
+  await reaches('JetStream: refused; reconnecting failed: Authorization Violation')
+  await server.kill()
+  await server.start(['--user', 'app', '--pass', 'old-secret'])
+  await reaches('JetStream: refused')
+  t.pass('the reason follows the outage')
+})
