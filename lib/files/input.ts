@@ -110,8 +110,8 @@ export class FileInput extends FileShare {
     try {
       const seen = presence.observe(name)
       const isDeleted = seen.kind !== 'present' && this.#listing.entries.get(name) === Listed.deleted
-      if (seen.kind === 'unknown' && !isDeleted) return this.#keep(name, seen)
       if (seen.kind === 'absent' || this.#hidden.has(name)) this.#reviewBelow(name)
+      if (seen.kind === 'unknown' && !isDeleted) return this.#keep(name, seen)
       if (seen.kind === 'absent' || isDeleted) return this.#withdraw(name, watch)
       file = await this.#read(name, watch)
     } catch (error) {

@@ -326,7 +326,6 @@ t.test('a subfolder that becomes a link deletes nothing, and is reported', async
   const inner = isWindows ? 'sub' : 'sub/deep'
   mkdirSync(join(folder, inner), { recursive: true })
   writeFileSync(join(folder, inner, 'x'), 'x')
-  // Removing the link from an otherwise empty directory is a known issue (docs/known-faults.md).
   writeFileSync(join(folder, 'top'), '1')
   const { peer, errors } = await sharing(t, folder)
   renameSync(join(folder, 'sub'), join(elsewhere, 'sub'))
@@ -335,6 +334,18 @@ t.test('a subfolder that becomes a link deletes nothing, and is reported', async
   t.strictSame(peer.keys().sort(), [`file:${inner}/x`, 'file:top'])
   rmSync(join(folder, 'sub'))
   await t.resolves(shares(peer, { top: '1' }), 'until the link is deleted')
+})
+
+t.test('removing a link withdraws the files behind it, even if that leaves the folder empty', async (t) => {
+  const [folder, elsewhere] = [await emptyFolder(t), await emptyFolder(t)]
+  mkdirSync(join(folder, 'sub'))
+  writeFileSync(join(folder, 'sub/x'), 'x')
+  const { peer, errors } = await sharing(t, folder)
+  renameSync(join(folder, 'sub'), join(elsewhere, 'sub'))
+  symlinkSync(join(elsewhere, 'sub'), join(folder, 'sub'))
+  await until(() => errors.includes('ERR_DENIED'))
+  rmSync(join(folder, 'sub'))
+  await t.resolves(shares(peer, {}))
 })
 
 t.test(
