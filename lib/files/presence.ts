@@ -83,6 +83,11 @@ export class Presence {
     }
   }
 
+  /** Whether a file has disappeared whose deletion has not been handled yet. */
+  get hasMissingFile(): boolean {
+    return [...this.#known.keys()].some((name) => !existsSync(this.#path(name)))
+  }
+
   /** Notes a system event that has created, moved or removed a name. */
   renamed(name: string): void {
     const known = this.#known.get(name)

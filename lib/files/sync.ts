@@ -124,6 +124,7 @@ export class FileSync extends FileShare {
     this.#folder = await Folder.open(this.#path, this.#config, this.trash)
     const found = new Set<string>()
     this.#watch = await Watch.open(this.#path, settleMS, {
+      mayProbe: true,
       settled: (name, deletedAt) => (this.#watch ? this.#settled(name, deletedAt) : found.add(name)),
       failed: (error) => this.report(error),
       replaced: () => this.#replaced(),

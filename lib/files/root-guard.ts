@@ -1,0 +1,60 @@
+import { type FSWatcher, unlinkSync, watch, writeFileSync } from 'node:fs'
+import { basename } from 'node:path'
+import { deferred, within } from '../common/async/wait.js'
+import { systemClock } from '../common/time/clock.js'
+import { partialIn } from './partial.js'
+
+/** How long to wait for the event about a probe file. */
+const probeMs = 1_000
+
+/**
+ * Identifies a directory by an inotify watcher, which stays with the original even if a new directory reuses its path
+ * and inode. An open file descriptor would prevent that reuse, but also block `umount`.
+ */
+export class RootGuard {
+  /** Set by an event about the directory itself. A deletion and a `chmod` produce the same event. */
+  hadEvent = false
+  readonly #path: string
+  readonly #watcher: FSWatcher | undefined
+
+  constructor(path: string) {
+    this.#path = path
+    try {
+      this.#watcher = watch(path, (_, name) => (this.hadEvent ||= name === basename(path)))
+      this.#watcher.on('error', () => (this.hadEvent = true))
+    } catch {
+      // The tree reports the error for its own watcher.
+    }
+  }
+
+  /**
+   * Whether an earlier guard watches the same directory, and therefore also sees a temporary file in it. Resolves to
+   * undefined if the probe fails, for example in a read-only directory.
+   */
+  async isSameAs(earlier: RootGuard): Promise<boolean | undefined> {
+    if (!this.#watcher || !earlier.#watcher) return undefined
+    const probe = partialIn(this.#path)
+    const seen = deferred<true>()
+    let isSame = false
+    const onOwn = (_: string, name: unknown): void => void (name === basename(probe) && seen.resolve(true))
+    this.#watcher.on('change', onOwn)
+    earlier.#watcher.on('change', (_, name) => (isSame ||= name === basename(probe)))
+    try {
+      // Removed immediately, because `tar` and `cp` fail if a file that they have listed disappears.
+      writeFileSync(probe, '', { flag: 'wx' })
+      unlinkSync(probe)
+      if (!(await within(systemClock, probeMs, seen.promise))) return undefined
+      // The order in which two watchers receive an event isn't specified.
+      await new Promise(setImmediate)
+      return isSame
+    } catch {
+      return undefined
+    } finally {
+      this.#watcher.off('change', onOwn)
+    }
+  }
+
+  close(): void {
+    this.#watcher?.close()
+  }
+}

@@ -1,0 +1,110 @@
+/** Recreating a synced directory on a file system that reuses inodes and doesn't record creation times. */
+import fs, { chmodSync, mkdirSync, rmSync, type Stats, utimesSync, watch, writeFileSync } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import { createSandbox } from 'sinon'
+import t, { type Test } from 'tap'
+import { FileSync } from '../../lib/files/index.js'
+import { partialPrefix } from '../../lib/files/name.js'
+import { until } from '../fixtures/until.js'
+import { emptyFolder, filesOf } from './fixtures/disk.js'
+import { Peers } from './fixtures/peers.js'
+
+const onLinux = { skip: process.platform !== 'linux' && 'requires inotify' }
+const files = { x: 'x', y: 'y', z: 'z' }
+
+function has(folder: string, wanted: object): Promise<void> {
+  return until(async () => isDeepStrictEqual(await filesOf(folder), wanted))
+}
+
+/** Syncs `files` from `other` to `folder`, whose stats never show that it was recreated. */
+async function synced(t: Test, birthOf: (stats: Stats) => number = () => 0) {
+  const [folder, other] = [await emptyFolder(t), await emptyFolder(t)]
+  const sandbox = createSandbox()
+  const { stat } = fs.promises
+  sandbox.stub(fs.promises, 'stat').callsFake(async (path) => {
+    const stats = await stat(path)
+    return path === `${folder}/` ? Object.assign(stats, { ino: 1, birthtimeMs: birthOf(stats) }) : stats
+  })
+  syncBuiltinESMExports()
+  t.teardown(() => (sandbox.restore(), syncBuiltinESMExports()))
+  for (const [name, text] of Object.entries(files)) writeFileSync(join(other, name), text)
+  const peers = new Peers()
+  const start = (name: string, path: string) => {
+    const started = new FileSync(peers.add(name).peer, path, { settleMS: 5 }).on('error', () => undefined)
+    t.teardown(() => started.close())
+    return started.ready()
+  }
+  await start('other', other)
+  const sync = await start('own', folder)
+  const [written, withdrawn] = [new Set<string>(), new Set<string>()]
+  sync.on('written', (name) => written.add(name)).on('withdrawn', (name) => withdrawn.add(name))
+  await has(folder, files)
+  const recreate = (): void => {
+    rmSync(folder, { recursive: true })
+    mkdirSync(folder, { mode: 0o700 })
+  }
+  /** Waits until each file has been either restored or deleted. */
+  const handled = async (count: number): Promise<void> => {
+    written.clear()
+    await until(() => written.size + withdrawn.size >= count)
+  }
+  return { folder, other, sync, sandbox, recreate, handled, withdrawn }
+}
+
+for (const [kind, birthOf] of [
+  ['0', () => 0],
+  ['the ctime', ({ ctimeMs }: Stats) => ctimeMs],
+] as const) {
+  t.test(`if the birthtime is ${kind}, a recreated directory deletes nothing`, onLinux, async (t) => {
+    const { folder, recreate, handled, withdrawn } = await synced(t, birthOf)
+    recreate()
+    writeFileSync(join(folder, 'x'), 'x')
+    await handled(2)
+    t.same([...withdrawn], [])
+  })
+
+  t.test(`if the birthtime is ${kind}, a burst of events doesn't hide a new directory`, onLinux, async (t) => {
+    const { folder, recreate, handled, withdrawn } = await synced(t, birthOf)
+    // Linux holds 16,384 events, and merges equal ones in a row.
+    for (let i = 0; i < 17_000; i++) utimesSync(join(folder, i % 2 === 0 ? 'x' : 'y'), i, i)
+    recreate()
+    await handled(3)
+    t.same([...withdrawn], [])
+  })
+
+  t.test(`if the birthtime is ${kind}, a directory recreated just before close deletes nothing`, onLinux, async (t) => {
+    const { sync, recreate, withdrawn } = await synced(t, birthOf)
+    recreate()
+    await sync.close()
+    t.same([...withdrawn], [])
+  })
+
+  t.test(`if the birthtime is ${kind}, a mirror that touches the directory deletes files`, onLinux, async (t) => {
+    const { folder, other } = await synced(t, birthOf)
+    rmSync(join(folder, 'x'))
+    utimesSync(folder, 1, 1)
+    await t.resolves(has(other, { y: 'y', z: 'z' }))
+  })
+}
+
+t.test('a recreated directory that rejects the probe deletes nothing', onLinux, async (t) => {
+  const { sandbox, recreate, handled, withdrawn } = await synced(t)
+  recreate()
+  sandbox.stub(fs, 'writeFileSync').throws(new Error('EACCES'))
+  syncBuiltinESMExports()
+  await handled(3)
+  t.same([...withdrawn], [])
+})
+
+t.test('no probe file appears while no file is missing', onLinux, async (t) => {
+  const { folder, other } = await synced(t)
+  const names: string[] = []
+  const watcher = watch(folder, (_, name) => names.push(String(name)))
+  t.teardown(() => watcher.close())
+  chmodSync(folder, 0o700)
+  writeFileSync(join(folder, 'new'), '')
+  await has(other, { ...files, new: '' })
+  t.notOk(names.some((name) => name.startsWith(partialPrefix)))
+})
