@@ -1,4 +1,5 @@
 /** Exported handlers, and when an app takes tasks. */
+import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
@@ -217,6 +218,35 @@ t.test('a handler does not run the backlog that was cancelled while it blocked',
   await Promise.all(backlog)
   await writeFile(join(folder, 'free'), '')
   await first
-  const count = Number(await ask(folder))
-  t.ok(count <= 4, `${count} tasks ran; one of the backlog may begin before its cancellation is read`)
+  t.equal(await ask(folder), 3)
 })
+
+/** Like `blocking`, but first announces the task by creating `<file>.started`. */
+const announcing = `${blocking}
+const run = ({ file }) => (require('fs').writeFileSync(file + '.started', ''), block(file))`
+
+for (const [form, program] of [
+  ['a handler', 'module.exports = run'],
+  ['a listener', "process.on('message', async (task) => process.send(await run(task)))"],
+]) {
+  for (const bytes of [0, 2_000_000]) {
+    t.test(`${form} skips cancelled tasks of ${bytes} bytes at any position in line`, async (t) => {
+      const [{ ask }, folder] = [await running(t, `${announcing}\n${program}`), await tempFolder(t)]
+      const gone = new AbortController()
+      const send = (name: string, signal?: AbortSignal) =>
+        ask({ file: join(folder, name), padding: 'x'.repeat(bytes) }, signal && { signal })
+      const hasStarted = (name: string) => existsSync(join(folder, `${name}.started`))
+      for (const name of ['next', 'kept', 'last']) await writeFile(join(folder, name), '')
+      const answers = [send('first')]
+      await until(() => hasStarted('first'))
+      answers.push(send('second'), send('next', gone.signal), send('kept'), send('last', gone.signal))
+      await writeFile(join(folder, 'first'), '')
+      await until(() => hasStarted('second'))
+      gone.abort()
+      await writeFile(join(folder, 'second'), '')
+      t.match(await Promise.all(answers), [1, 2, /gave up/, 3, /gave up/])
+      t.equal(await send('kept'), 4)
+      t.strictSame(['next', 'last'].filter(hasStarted), [])
+    })
+  }
+}
