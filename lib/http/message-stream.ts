@@ -26,6 +26,8 @@ export class MessageStream {
     const ping = this.#isNDJSON ? '\n' : ': ping\n\n'
     this.#ping = setInterval(() => response.writableLength === 0 && response.write(ping), pingMs).unref()
     signal.addEventListener('abort', () => clearInterval(this.#ping))
+    // No further message may come to report the loss.
+    response.on('drain', () => this.#reportMissed())
   }
 
   /** Resolves when the backlog has been sent or the client has disconnected. */
@@ -43,17 +45,22 @@ export class MessageStream {
       this.#missed++
       return false
     }
-    const missed = this.#missed
-    this.#missed = 0
-    if (missed > 0) this.#send('missed', { count: missed })
+    this.#reportMissed()
     return this.#send(type, fields)
   }
 
   /** Ends the answer, after a message of type `end` if there are fields for it. */
   end(fields?: Readonly<Record<string, unknown>>): void {
     clearInterval(this.#ping)
+    this.#reportMissed()
     if (fields) this.#send('end', fields)
     this.#exchange.response.end()
+  }
+
+  #reportMissed(): void {
+    const count = this.#missed
+    this.#missed = 0
+    if (count > 0) this.#send('missed', { count })
   }
 
   #send(type: string, fields: Readonly<Record<string, unknown>>): boolean {

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { createServer, request, type IncomingMessage } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { createInterface } from 'node:readline'
 import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import { Exchange } from '../../lib/http/exchange.js'
@@ -88,3 +89,17 @@ t.test('drained() resolves when the client disconnects', async (t) => {
   stream.end()
   t.pass()
 })
+
+for (const ending of ['goes idle', 'ends'] as const) {
+  t.test(`dropped messages are reported if the stream then ${ending}`, async (t) => {
+    const { stream, answer } = await streamTo(t, 'application/x-ndjson')
+    for (let n = 0; n < 40; n++) stream.write('chunk', { value: 'x'.repeat(1 << 20) })
+    if (ending === 'ends') stream.end()
+    let count = 0
+    for await (const line of createInterface({ input: answer })) {
+      count += (JSON.parse(line) as { count?: number }).count ?? 1
+      if (count === 40) stream.end()
+    }
+    t.equal(count, 40)
+  })
+}
