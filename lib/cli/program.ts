@@ -25,6 +25,7 @@ import { sql } from './commands/sql.js'
 import { start } from './commands/start.js'
 import { stop } from './commands/stop.js'
 import { top } from './commands/top.js'
+import { warnOfIgnoredOptions } from './common/ignored-options.js'
 import { withoutLogins } from './common/output.js'
 
 /** The commands in the order of the help. Each has a file of its own in this folder. */
@@ -67,6 +68,7 @@ export const program = new Command('telepathine')
   .configureOutput({ outputError: (text, write) => write(`telepathine: ${oneLine(withoutLogins(text))}\n`) })
 
 for (const add of commands) add(program)
+for (const command of program.commands) command.hook('preAction', warnOfIgnoredOptions)
 
 /** Removes the prefix `error:` of Commander, and joins its second line, which may contain a suggestion. */
 function oneLine(text: string): string {

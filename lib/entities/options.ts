@@ -1,5 +1,6 @@
 /** Checks the options of entities and fills in defaults. Each function throws a TelepathineError. */
 import { refuse } from '../common/arguments.js'
+import { warnOfIgnored } from '../common/ignored-option.js'
 import { checkFlag, checkInteger, checkSignal, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
 import { timeoutMsDefault } from '../work/options.js'
@@ -36,6 +37,18 @@ export function entitiesSettings(given: EntitiesOptions) {
     stateBytesMax: checkInteger('maxStateBytes', options.maxStateBytes ?? 512 << 10, 1, stateBytesMax),
     memoryBytesMax: checkInteger('maxMemoryBytes', options.maxMemoryBytes ?? 256 << 20, 1, Number.MAX_SAFE_INTEGER),
   }
+}
+
+/** Warns about a host's options that apply only to the other way of storing state. */
+export function warnOfOtherStore(given: EntitiesOptions, hasQueue: boolean): void {
+  const options = entitiesOptions.read(given)
+  if (hasQueue) {
+    if (options.maxMemoryBytes !== undefined) warnOfIgnored('maxMemoryBytes', 'with a queue, which stores the state')
+    return
+  }
+  const remedy = 'pass a queue to the Dispatcher, or remove it'
+  if (options.leaseMS !== undefined) warnOfIgnored('leaseMS', 'without a queue', remedy)
+  if (options.waitForLease === true) warnOfIgnored('waitForLease', 'without a queue', remedy)
 }
 
 export interface CallLimits {

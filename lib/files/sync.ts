@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import type { Telepathine } from '../telepathine.js'
 import { TelepathineError } from '../common/errors.js'
+import { warnOfIgnored } from '../common/ignored-option.js'
 import { portOf } from '../peer/port.js'
 import { type Base, Bases } from './bases.js'
 import {
@@ -101,6 +102,7 @@ export class FileSync extends FileShare {
       'trash',
       'source',
     ])
+    if (config.source !== undefined) warnOfIgnored('source', 'for a FileSync')
     super(peer, config.keyPrefix)
     this.#path = absolutePath(path)
     this.#config = config

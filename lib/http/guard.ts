@@ -1,6 +1,7 @@
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { bareSecret } from '../common/disk/text-files.js'
+import { warnOfIgnored } from '../common/ignored-option.js'
 import { isLoopback, parseHost } from '../net/address/address.js'
 import { Refusal } from './errors.js'
 import type { Route } from './routes.js'
@@ -32,6 +33,10 @@ export class Guard {
   constructor(options: GuardOptions) {
     this.#options = options
     this.#tokenHash = options.token === undefined ? undefined : hash(options.token)
+    if (options.private && this.writers === 'open') {
+      const when = 'without a token on loopback, so any local user can read and write'
+      warnOfIgnored('http.private', when, 'set http.token, or --token for telepathine peer')
+    }
   }
 
   /**

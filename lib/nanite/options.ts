@@ -1,4 +1,5 @@
 import { refuse } from '../common/arguments.js'
+import { warnOfIgnored } from '../common/ignored-option.js'
 import { checkFlag, checkInteger, checkTexts, OptionReader } from '../common/options.js'
 import { tolerateDuration } from '../common/time/times.js'
 import type { Queue } from '../work/index.js'
@@ -111,6 +112,7 @@ export function requestSettings(
   const given = (kind === 'push' ? pushOptions : requestOptions).read(options)
   const { target, tags, timeout: ms, intermediateHandler: handler } = given
   if (target !== undefined && typeof target !== 'string') throw refuse('target', target, 'the identity of an agent')
+  if (target !== undefined && typeof given['selector'] === 'function') warnOfIgnored('selector', 'with target')
   const persistent = checkFlag('persistent', given['persistent'] ?? mapper.persistent)
   return {
     selector: checkSelector(given['selector'] ?? 'least_loaded'),

@@ -1,5 +1,6 @@
 import ipaddr from 'ipaddr.js'
 import { refuse } from '../common/arguments.js'
+import { warnOfIgnored } from '../common/ignored-option.js'
 import { checkFlag, checkInteger, checkText, OptionReader } from '../common/options.js'
 import { TelepathineError } from '../common/errors.js'
 import { coercePort, isUnspecified, parseAddress } from '../net/address/address.js'
@@ -114,7 +115,7 @@ export function checkConfig(config: unknown): ServerSettings {
   if (listen !== undefined && !isReachable(listen)) {
     throw refuseKey('listen', listen, 'an address host:port that other machines can dial')
   }
-  return Object.freeze({
+  const settings = Object.freeze({
     channels: checkChannels(channels),
     connecttonet: checkFlag('configuration: connecttonet', connecttonet),
     addr,
@@ -127,6 +128,12 @@ export function checkConfig(config: unknown): ServerSettings {
     startcontrol: checkFlag('configuration: startcontrol', startcontrol),
     socketdir: socketdir === undefined ? undefined : checkText('configuration: socketdir', socketdir),
   })
+  // `addr`, `port` and `dumpnet` are left out, because the original's config files list them either way.
+  const given = { seeds: seeds[0], listen, cluster: Reflect.get(config, 'cluster') as unknown, network }
+  for (const [name, value] of Object.entries(given)) {
+    if (!connecttonet && value !== undefined) warnOfIgnored(name, 'while connecttonet is false')
+  }
+  return settings
 }
 
 const configKeys = new OptionReader<NCConfig>(

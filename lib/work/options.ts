@@ -1,5 +1,6 @@
 import type { JobSettings } from './jobs/job.js'
 import { describe, refuse } from '../common/arguments.js'
+import { warnOfIgnored } from '../common/ignored-option.js'
 import { TelepathineError } from '../common/errors.js'
 import { Queue } from '../queue/queue.js'
 import {
@@ -241,6 +242,9 @@ export function callSettings(options: CallOptions | undefined): CallSettings {
 
 export function gatherSettings(given: GatherOptions): CallSettings & { need: number; allowEmpty: boolean } {
   const { ttl = timeoutMsDefault, need, allowEmpty = false, ...rest } = gatherOptions.read(given)
+  if (rest.select !== undefined && rest.select !== 'all' && typeof rest.select !== 'function') {
+    warnOfIgnored('select', 'in gather() unless it is a function', 'use request() to call one worker')
+  }
   return {
     ...callSettings(rest),
     timeoutMs: tolerateDuration('ttl', ttl) || Infinity,
@@ -283,7 +287,9 @@ export function enqueueSettings(given: EnqueueOptions, priorityMax: number, wall
   }
 }
 
-function jobSettings({ attempts = 5, backoff = 1_000, timeout }: EnqueueOptions): JobSettings {
+function jobSettings(options: EnqueueOptions): JobSettings {
+  const { attempts = 5, backoff = 1_000, timeout } = options
+  if (attempts === 1 && options.backoff !== undefined) warnOfIgnored('backoff', 'if a job has only one attempt')
   const timeoutMs = tolerateDuration('timeout', timeout ?? Infinity) || Infinity
   return {
     attempts: checkInteger('attempts', attempts, 1, attemptsMax),

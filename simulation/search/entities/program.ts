@@ -71,7 +71,7 @@ export class EntityProgram {
       hook: (entity, what) => this.#hook(entity, what),
       act: (entity, id) => this.#track(this.#act(entity, id)),
     })
-    const options = { host: machine < world.hosts, leaseMS, waitForLease, maxWaiting }
+    const options = { host: machine < world.hosts, ...(queue && { leaseMS, waitForLease }), maxWaiting }
     this.#registers = new Entities(this.#work, register, options)
   }
 

@@ -1,0 +1,117 @@
+import type { Command, OptionValues } from 'commander'
+import { warn } from './output.js'
+
+/** Options that a command ignores in some combination. */
+type Rule = { readonly options: readonly string[] } &
+  /** They are ignored if any of these options is given. */
+  (
+    | { readonly with: readonly string[] }
+    /** They are ignored unless this option is given. */
+    | { readonly without: string }
+    /** They are ignored if `holds` is true. `when` says so in the warning. */
+    | { readonly when: string; readonly holds: (values: OptionValues, args: readonly string[]) => boolean }
+  )
+
+const jobActions = ['--job', '--retry', '--discard', '--outcome']
+const queueChanges = ['--pause', '--resume', '--per-second']
+
+/**
+ * The rules of each command. If several apply to an option, the first one explains it. Combinations that are errors
+ * aren't listed, nor are redundant options that get what they ask for, such as `send --stream --json`.
+ */
+const rules: Readonly<Record<string, readonly Rule[]>> = {
+  // The library warns of `--private` without `--token`, because that depends on the address that the peer binds to.
+  peer: [
+    { options: ['--deploy-key', '--app-env'], with: ['--no-apps'] },
+    { options: ['--queue-name'], without: '--queue' },
+    {
+      options: ['--queue-name'],
+      when: 'with a file: or memory: queue',
+      holds: ({ queue }) => /^(file|memory):/.test(String(queue)),
+    },
+  ],
+  start: [
+    { options: ['--cluster', '--no-trial'], without: '--sign' },
+    { options: ['--no-trial'], with: ['--rollback'] },
+  ],
+  send: [
+    // The first two imply the third.
+    { options: ['--timeout', '--target', '--tag', '--idempotent'], with: ['--delay', '--attempts', '--durable'] },
+    { options: ['--wait', '--wait-timeout'], without: '--durable' },
+    { options: ['--wait-timeout'], without: '--wait' },
+  ],
+  queue: [
+    ...firstWins(jobActions),
+    { options: [...queueChanges, '--state', '--order', '--from'], with: jobActions },
+    { options: ['--state', '--order', '--from'], with: queueChanges },
+    { options: ['--overview'], with: jobActions },
+    { options: ['--overview'], when: 'with a job name', holds: (_, [, name]) => name !== undefined },
+    { options: ['--overview'], without: '--json' },
+    { options: ['--order'], when: 'without a job name', holds: (_, [, name]) => name === undefined },
+    { options: ['--order'], when: 'when listing finished jobs', holds: ({ state }) => state === 'finished' },
+    { options: ['--json'], with: ['--retry', '--discard', ...queueChanges] },
+  ],
+  schedules: [
+    ...firstWins(['--run', '--pause', '--resume', '--remove']),
+    { options: ['--json'], with: ['--run', '--pause', '--resume', '--remove'] },
+  ],
+  entities: [{ options: ['--json'], with: ['--delete'] }],
+  keygen: [{ options: ['--json'], with: ['--out'] }],
+  simulate: [
+    {
+      options: ['--latency'],
+      when: 'in this scenario, which draws its own latencies',
+      holds: (_, [scenario = '']) => ['chaos', 'signed', 'maps'].includes(scenario),
+    },
+  ],
+}
+
+/** What users probably want instead of an ignored option, by command and option. */
+const remedies: Readonly<Record<string, string>> = {
+  'send --timeout': '; to limit the wait for a result, use --wait with --wait-timeout',
+}
+
+/** The rules for actions of which a command performs only the first. */
+function firstWins(actions: readonly string[]): Rule[] {
+  return actions.map((action, i) => ({ options: actions.slice(i + 1), with: [action] }))
+}
+
+/**
+ * Warns about each option that has no effect in its combination. Values are never shown, because they can be secret.
+ * Call it after the environment and the config file have been applied.
+ */
+export function warnOfIgnoredOptions(command: Command): void {
+  const { config } = command.opts<{ config?: string }>()
+  const ignored = new Set<string>()
+  for (const rule of rules[command.name()] ?? []) {
+    // An option that is itself ignored doesn't override another.
+    const cause = 'with' in rule ? rule.with.find((flag) => sourceOf(command, flag) && !ignored.has(flag)) : undefined
+    const when = cause === undefined ? conditionOf(command, rule) : `with ${cause}`
+    if (when === undefined) continue
+    for (const flag of rule.options) {
+      const source = sourceOf(command, flag)
+      if (source === undefined || ignored.has(flag)) continue
+      ignored.add(flag)
+      // A whole fleet may share its environment variables, or a config file that some peers override.
+      const isInFile = source === config && (cause === undefined || sourceOf(command, cause) === config)
+      if (source !== 'cli' && !isInFile) continue
+      const remedy = remedies[`${command.name()} ${flag}`] ?? ''
+      warn(`${isInFile ? `${config}: ` : ''}option ${flag} has no effect ${when}${remedy}`)
+    }
+  }
+}
+
+function conditionOf(command: Command, rule: Rule): string | undefined {
+  if ('without' in rule) return sourceOf(command, rule.without) ? undefined : `without ${rule.without}`
+  return 'holds' in rule && rule.holds(command.opts(), command.args) ? rule.when : undefined
+}
+
+/** Where an option was given: `cli`, `implied`, or the name of a variable or file. Undefined if it wasn't. */
+function sourceOf(command: Command, flag: string): string | undefined {
+  const option = command.options.find(({ long }) => long === flag)
+  if (option === undefined) return undefined
+  const name = option.attributeName()
+  const source = command.getOptionValueSource(name)
+  const isGiven = source !== 'default' && option.negate === (command.getOptionValue(name) === false)
+  return isGiven ? source : undefined
+}

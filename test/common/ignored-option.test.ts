@@ -1,0 +1,73 @@
+import { createServer } from 'node:http'
+import t from 'tap'
+import { defineEntity, Entities, type EntitiesOptions } from '../../lib/entities/index.js'
+import { FileSync } from '../../lib/files/index.js'
+import { Telepathine } from '../../lib/index.js'
+import { mapperSettings, requestSettings } from '../../lib/nanite/options.js'
+import { checkConfig } from '../../lib/netcluster/config.js'
+import { checkOptions } from '../../lib/peer/option-checks.js'
+import { Dispatcher, openQueue } from '../../lib/work/index.js'
+import { enqueueSettings, gatherSettings } from '../../lib/work/options.js'
+import { certificatesOf } from '../fixtures/tls.js'
+import { warningsOf } from '../fixtures/warnings.js'
+import { served } from '../http/fixtures/ask.js'
+import { socketFolder } from '../netcluster/fixtures/channels.js'
+
+const tls = certificatesOf('one')
+const channels = { control: {} }
+const folder = await socketFolder(t)
+const request = (how: object) => requestSettings(how, 'request', mapperSettings({}))
+const openAndClose = async (url: string, name?: string) => (await openQueue(url, { name })).close()
+
+async function host(options: EntitiesOptions, hasQueue: boolean): Promise<void> {
+  const peer = await new Telepathine(0).start().joined()
+  await using queue = hasQueue ? await openQueue('memory:') : undefined
+  const type = defineEntity('room', { state: () => 0, methods: {} })
+  await new Entities(new Dispatcher(peer, { queue }), type, options).stop()
+  await peer.stop({ grace: 0 })
+}
+
+/** Each option with a use that ignores it, and similar uses that are fine. */
+const cases: Readonly<Record<string, readonly [ignored: () => unknown, ...fine: (() => unknown)[]]>> = {
+  'http.private': [
+    () => served(t, { http: { private: true } }),
+    () => served(t, { http: { private: true, token: 'long-secret' } }),
+    () => served(t, { http: { private: true, path: '/cluster' }, server: createServer() }),
+    () => served(t, { http: true }),
+  ],
+  udp: [() => checkOptions({ tls, udp: true }), () => checkOptions({ tls }), () => checkOptions({ udp: true })],
+  select: [
+    () => gatherSettings({ select: 'random' }),
+    () => gatherSettings({ select: 'all' }),
+    () => gatherSettings({ select: (workers) => workers }),
+  ],
+  backoff: [
+    () => enqueueSettings({ attempts: 1, backoff: 5 }, 0, 0),
+    () => enqueueSettings({ attempts: 1 }, 0, 0),
+    () => enqueueSettings({ backoff: 5 }, 0, 0),
+  ],
+  name: [() => openAndClose(`file:${folder}/queue`, 'a'), () => openAndClose(`file:${folder}/queue`)],
+  leaseMS: [
+    () => host({ leaseMS: 1_000 }, false),
+    () => host({ leaseMS: 1_000 }, true),
+    () => host({ leaseMS: 1_000, host: false }, false),
+  ],
+  waitForLease: [() => host({ waitForLease: true }, false), () => host({ waitForLease: true }, true)],
+  maxMemoryBytes: [() => host({ maxMemoryBytes: 1_000 }, true), () => host({ maxMemoryBytes: 1_000 }, false)],
+  source: [() => new FileSync(new Telepathine(0), folder, { source: 'a' })],
+  selector: [() => request({ target: 'a', selector: () => [] }), () => request({ selector: () => [] })],
+  seeds: [
+    () => checkConfig({ channels, connecttonet: false, seeds: ['127.0.0.1:1'] }),
+    () => checkConfig({ channels, connecttonet: false, seeds: [], addr: '224.0.0.0', port: 4454 }),
+    () => checkConfig({ channels, seeds: ['127.0.0.1:1'] }),
+  ],
+}
+
+for (const [option, [ignored, ...fine]] of Object.entries(cases)) {
+  t.test(`${option} causes a warning only if it has no effect`, async (t) => {
+    const warnings = await warningsOf(ignored)
+    t.equal(warnings.length, 1)
+    t.match(warnings[0], `option ${option} has no effect`)
+    for (const use of fine) t.strictSame(await warningsOf(use), [], String(use))
+  })
+}
