@@ -43,7 +43,7 @@ async function run(dir: string, options: Options): Promise<void> {
     import('../nanite/folder.js'),
   ])
   const started = deferred()
-  const peer = await join(options, started.promise)
+  const peer = await join(options, requested, started.promise)
   try {
     const { tag: tags, pingTime, prefetch } = options
     const self = new Agent(peer, {

@@ -1,4 +1,5 @@
 import type { Command } from 'commander'
+import { aborted, interruption } from '../common/shutdown.js'
 import { useOutputAs } from '../common/stdio.js'
 
 /** Adds the command `demo`: runs a cluster of five processes on this machine and prints what happens. */
@@ -19,9 +20,7 @@ async function run(stay: boolean): Promise<void> {
   ])
   const cluster = new Cluster()
   const screen = new Screen(process.stdout)
-  const interrupted = new Promise<'interrupted'>((resolve) => {
-    for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => resolve('interrupted'))
-  })
+  const interrupted = aborted(interruption()).then(() => 'interrupted' as const)
   try {
     const ending = await Promise.race([show(cluster, screen, stay), interrupted])
     if (ending === 'interrupted') throw new Error('interrupted')

@@ -5,7 +5,7 @@ import type { Command } from 'commander'
 import type { Mapper } from '../../nanite/index.js'
 import { addJoinOptions, join, type JoinOptions } from '../nanite/join.js'
 import { warn } from '../common/output.js'
-import { aborted, exit, listenForSignals, stopPeer } from '../common/shutdown.js'
+import { aborted, exit, exitSoonAfter, listenForSignals, shortlyAfter, stopPeer } from '../common/shutdown.js'
 import { useOutputAs } from '../common/stdio.js'
 
 interface Options extends JoinOptions {
@@ -43,7 +43,9 @@ async function run(options: Options): Promise<void> {
     import('../nanite/shell.js'),
   ])
   const { requested, forced } = listenForSignals()
-  const peer = await join(options)
+  exitSoonAfter(requested)
+  const abandoned = AbortSignal.any([forced, shortlyAfter(requested)])
+  const peer = await join(options, requested)
   const self = new nanite.Mapper(peer)
   const { stdin: input, stdout: output } = process
   const isTerminal = input.isTTY && output.isTTY
@@ -56,19 +58,19 @@ async function run(options: Options): Promise<void> {
     process.exitCode = 1
   }
   try {
-    await waitForAgents(self)
+    await waitForAgents(self, requested)
     if (isTerminal) output.write(`${peer.name}, agents in reach:\n${tableOf(self)}`)
     const shell = runShell(self, { input, output, isTerminal, history: options.history, unserved })
     await Promise.race([shell, aborted(requested)])
-    if (isTerminal) await self.stop()
+    if (isTerminal) await Promise.race([self.stop(), aborted(abandoned)])
   } finally {
-    await stopPeer(peer, { grace: answersMs }, forced)
+    await stopPeer(peer, { grace: answersMs }, abandoned)
   }
   await exit()
 }
 
 /** Waits until the set of agents is complete. Requests from a pipe would otherwise find none. */
-async function waitForAgents(among: Mapper): Promise<void> {
+async function waitForAgents(among: Mapper, interrupted: AbortSignal): Promise<void> {
   const until = Date.now() + agentsMs
   let before: number
   let count = 0
@@ -76,5 +78,5 @@ async function waitForAgents(among: Mapper): Promise<void> {
     before = count
     await delay(before === 0 ? quietMs / 10 : quietMs)
     count = among.agents().length
-  } while (Date.now() < until && (count === 0 || count > before))
+  } while (!interrupted.aborted && Date.now() < until && (count === 0 || count > before))
 }

@@ -2,9 +2,10 @@ import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Command, Option } from 'commander'
 import { appName, jsonOrText, type PeerAddress, integer, repeatable } from '../common/arguments.js'
-import type { PeerClient, PeerRequest } from '../common/client.js'
-import { type AskOptions, peerCommand, clientFor, examples, interruption } from '../common/ask.js'
-import { printJSON, printValue } from '../common/output.js'
+import { type PeerClient, PeerRefusal, type PeerRequest } from '../common/client.js'
+import { type AskOptions, peerCommand, clientFor, examples } from '../common/ask.js'
+import { printJSON, printValue, warn } from '../common/output.js'
+import { interruption, shortlyAfter } from '../common/shutdown.js'
 
 interface SendOptions extends AskOptions {
   readonly job?: boolean
@@ -16,6 +17,7 @@ interface SendOptions extends AskOptions {
   readonly idempotent?: boolean
   readonly durable?: boolean
   readonly wait?: boolean
+  readonly waitTimeout?: number
   readonly delay?: number
   readonly attempts?: number
 }
@@ -30,7 +32,7 @@ export function send(program: Command): void {
     .argument('[json]', 'task input, parsed as JSON if valid and otherwise sent as text; use - to read from stdin')
     .option('--job', 'treat <app> as a service or job name registered with serve()')
     .option('--stream', 'print each result as a line of JSON as soon as it arrives')
-    .option('--timeout <seconds>', 'task timeout (default: 30)', integer(1, 86_400))
+    .option('--timeout <seconds>', 'task timeout; does not apply with --durable (default: 30)', integer(1, 86_400))
     .option('--target <peer>', 'run the task on this peer')
     .option('--tag <tag>', 'only use peers with this tag (repeatable)', repeatable)
     .addOption(new Option('--key <key>', 'idempotency key, used to detect duplicate tasks'))
@@ -39,7 +41,12 @@ export function send(program: Command): void {
       'mark the task as safe to run twice, so it is retried on another peer if its worker is lost',
     )
     .addOption(new Option('--durable', "add the task to the peer's job queue and print its token").conflicts('stream'))
-    .option('--wait', 'with --durable, wait for the result, with no time limit, and print it')
+    .option('--wait', "with --durable, print the job's token to stderr, then wait for the result and print it")
+    .option(
+      '--wait-timeout <seconds>',
+      'with --wait, how long to wait for the result (default: no limit)',
+      integer(1, 86_400),
+    )
     .addOption(
       new Option('--delay <seconds>', 'delay before the task starts; implies --durable')
         .argParser(integer(0, 31_536_000))
@@ -86,6 +93,8 @@ export function send(program: Command): void {
 /** The time limit that a peer gives a task by default. */
 const taskSeconds = 30
 
+type Task = PeerRequest & { readonly signal: AbortSignal }
+
 interface Stored {
   readonly token: string
   readonly done?: false
@@ -94,12 +103,7 @@ interface Stored {
 /** Milliseconds between two requests for the outcome. */
 const pollMs = 500
 
-async function sendDurable(
-  client: PeerClient,
-  path: string,
-  question: PeerRequest,
-  options: SendOptions,
-): Promise<void> {
+async function sendDurable(client: PeerClient, path: string, question: Task, options: SendOptions): Promise<void> {
   const { delay, attempts, wait, json } = options
   const headers = {
     ...question.headers,
@@ -108,13 +112,35 @@ async function sendDurable(
     ...(delay !== undefined && { 'x-telepathine-delay-ms': String(delay * 1_000) }),
     ...(attempts !== undefined && { 'x-telepathine-attempts': String(attempts) }),
   }
-  const { token } = (await client.ask(path, { ...question, headers })) as Stored
-  if (!wait) return json ? printJSON({ token }) : printValue(token)
-  const { signal } = question
-  for (;;) {
-    const { status, value } = await client.askWithStatus(`/jobs/${token}`, signal === undefined ? {} : { signal })
-    if (status !== 202) return json ? printJSON(value ?? null) : printValue(value ?? null)
-    await sleep(pollMs, undefined, signal === undefined ? {} : { signal })
+  const job = { ...question, headers }
+  if (wait) return sendAndWait(client, path, job, options)
+  const { token } = (await client.ask(path, job)) as Stored
+  return json ? printJSON({ token }) : printValue(token)
+}
+
+async function sendAndWait(client: PeerClient, path: string, job: Task, options: SendOptions): Promise<void> {
+  const { waitTimeout, json } = options
+  const overdue = waitTimeout === undefined ? undefined : AbortSignal.timeout(waitTimeout * 1_000)
+  const signal = overdue === undefined ? job.signal : AbortSignal.any([job.signal, overdue])
+  let token: string | undefined
+  try {
+    // The peer may already have stored the job, and only its response has the token.
+    token = ((await client.ask(path, { ...job, signal: shortlyAfter(signal) })) as Stored).token
+    // Printed now, because the command may be killed. Scripts expect only the result on stdout.
+    warn(`waiting for job ${token}`)
+    for (;;) {
+      const { status, value } = await client.askWithStatus(`/jobs/${token}`, { signal })
+      if (status !== 202) return json ? printJSON(value ?? null) : printValue(value ?? null)
+      await sleep(pollMs, undefined, { signal })
+    }
+  } catch (cause) {
+    if (!signal.aborted || cause instanceof PeerRefusal) throw cause
+    const why = overdue?.aborted ? `timed out after ${waitTimeout} s` : 'interrupted'
+    const state =
+      token === undefined
+        ? `${client.name}; the job may have been stored`
+        : `job ${token}; the job was not canceled, so you can look it up with telepathine queue --job`
+    throw new Error(`${why} while waiting for ${state}`, { cause })
   }
 }
 

@@ -7,6 +7,7 @@ import { getHeapStatistics } from 'node:v8'
 import { InvalidArgumentError, Option, type Command } from 'commander'
 import { otherRuntime } from '../../common/runtime.js'
 import { choices, heapBytes, run, type Request } from '../../../simulation/run.js'
+import { interruption } from '../common/shutdown.js'
 
 /** Largest heap, for which 15 % of the machine's memory stay free. */
 const heapMaxMiB = Math.floor((totalmem() / 2 ** 20) * 0.85)
@@ -131,6 +132,8 @@ function requestOf(command: Command, scenario: string, options: Options): Reques
 
 const play: Request['play'] = async (film) => {
   const player = await import('../watch/player.js')
+  // The player quits on a signal, but a stalled terminal would keep the process running.
+  if (process.stdout.isTTY) interruption()
   await player.play(film, process.stdin, process.stdout)
 }
 

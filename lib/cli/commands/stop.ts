@@ -1,8 +1,9 @@
 import type { Command } from 'commander'
 import { appName, type PeerAddress, integer } from '../common/arguments.js'
-import { type AskOptions, peerCommand, clientFor, examples, interruption } from '../common/ask.js'
+import { type AskOptions, peerCommand, examples } from '../common/ask.js'
 import { printJSON, Progress, warn } from '../common/output.js'
-import { follow, summarize } from '../common/rollout.js'
+import { follow, rolloutClient, summarize } from '../common/rollout.js'
+import { interruption } from '../common/shutdown.js'
 
 /** Adds the command `stop`: stops a worker app on every peer. */
 export function stop(program: Command): void {
@@ -12,9 +13,9 @@ export function stop(program: Command): void {
     .option('--timeout <seconds>', 'how long to wait for all peers', integer(1, 86_400), 60)
     .option('--json', 'output as JSON')
     .addHelpText('after', examples('stop :1111 apps/wordcount/counter'))
-    .action(async (address: PeerAddress, path: string, options: AskOptions & { timeout: number }) => {
+    .action(async (address: PeerAddress, path: string, options: AskOptions & { timeout: number }, command: Command) => {
       const app = appName(path)
-      const client = clientFor(address, options)
+      const client = rolloutClient(address, command)
       const { apps } = (await client.ask('/apps')) as { apps: readonly { name: string }[] }
       const names = apps.map(({ name }) => name)
       if (!names.includes(app)) warn(`${app} is unknown to ${client.name}, which has ${names.join(', ') || 'no apps'}`)

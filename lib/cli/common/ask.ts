@@ -44,13 +44,6 @@ export function examples(...lines: readonly string[]): string {
   return `\nExamples:\n${lines.map((line) => `  telepathine ${line}`).join('\n')}`
 }
 
-/** Returns a signal that aborts at Ctrl-C, so that a command can clean up. */
-export function interruption(): AbortSignal {
-  const controller = new AbortController()
-  for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => controller.abort())
-  return controller.signal
-}
-
 /** The path of a peer's keys, or of a shared map. */
 export function statePath(map: string | undefined): string {
   return map === undefined ? '/state' : `/maps/${encodeURIComponent(map)}`

@@ -1,8 +1,10 @@
 import type { Command } from 'commander'
 import { type PeerAddress, integer } from './arguments.js'
-import { type AskOptions, peerCommand, clientFor, interruption } from './ask.js'
+import { type AskOptions, peerCommand, clientFor } from './ask.js'
 import type { Line } from './client.js'
 import { print, printJSON, warn } from './output.js'
+import { interruption } from './shutdown.js'
+import { waitForReader } from './stdio.js'
 
 /** A command that prints events or keys until Ctrl-C. */
 export interface Following {
@@ -28,6 +30,8 @@ export function followCommand(program: Command, { name, description, of, show }:
       try {
         const path = `/events?${name}=${encodeURIComponent(pattern)}`
         for await (const line of client.follow(path, { signal: interrupted })) {
+          // While this loop waits, the peer buffers events up to its own limit, and then counts those that it drops.
+          await waitForReader(interrupted)
           if (line.type === 'end') throw new Error(`${client.name} has stopped`)
           if (line.type === 'missed') {
             warn(`${String(line['count'])} missed, because this command reads too slowly`)

@@ -1,11 +1,17 @@
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { Command } from 'commander'
 import type { AppInfo } from '../../apps/index.js'
+import type { PeerAddress } from './arguments.js'
+import { type AskOptions, clientFor } from './ask.js'
 import type { PeerClient } from './client.js'
 import { plain, print, type Progress } from './output.js'
 
 const pollMs = 150
 /** Time for an order to reach all peers. */
 const settleMs = 1_000
+/** Time for the last poll, which begins just after the timeout. */
+const lastPollMs = 1_000
+const hint = 'the peers continue without this command'
 
 /** Final status of an app on one peer. */
 export interface Outcome {
@@ -25,6 +31,12 @@ export interface Rollout {
   readonly complete: boolean
 }
 
+/** Creates the client for `start` or `stop`. It gives up after `--timeout`, unless `--answer-timeout` extends that. */
+export function rolloutClient(address: PeerAddress, command: Command): PeerClient {
+  const isExtended = command.getOptionValueSource('answerTimeout') !== 'default'
+  return clientFor(address, { ...command.opts<AskOptions>(), ...(!isExtended && { answerTimeout: 0 }) })
+}
+
 /**
  * Waits until an order has succeeded or failed on every peer that follows it.
  *
@@ -40,9 +52,16 @@ export async function follow(
   interrupted: AbortSignal,
 ): Promise<Rollout> {
   const begunAt = Date.now()
+  const timedOut = `not done after ${timeoutMs / 1_000} s`
+  const overdue = AbortSignal.timeout(timeoutMs + pollMs + lastPollMs)
+  const signal = AbortSignal.any([interrupted, overdue])
   for (;;) {
-    if (interrupted.aborted) throw new Error('interrupted; the peers continue without this command')
-    const info = (await client.ask(`/apps/${app}`)) as AppInfo
+    const info = (await client.ask(`/apps/${app}`, { signal }).catch((cause: unknown) => {
+      progress.clear()
+      if (!signal.aborted) throw cause
+      const why = overdue.aborted ? `${timedOut}: ${client.name} does not respond` : 'interrupted'
+      throw new Error(`${why}; ${hint}`, { cause })
+    })) as AppInfo
     if (info.want.order !== order)
       throw new Error(`another start or stop request for ${app} has replaced this one: ${info.want.order}`)
     const followers = wanted === 'running' ? info.chosen : Object.keys(info.peers)
@@ -64,8 +83,7 @@ export async function follow(
     if (Date.now() - begunAt > timeoutMs) {
       progress.clear()
       const late = ends.filter(([, at]) => at?.order !== order || !isSettled(at.state, wanted)).map(([peer]) => peer)
-      const hint = 'the peers continue without this command'
-      throw new Error(`not done after ${timeoutMs / 1_000} s on ${late.join(', ')}; ${hint}`)
+      throw new Error(`${timedOut} on ${late.join(', ')}; ${hint}`)
     }
     await sleep(pollMs)
   }

@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { fstatSync, writeFileSync } from 'node:fs'
 import { warn } from './output.js'
 
@@ -12,6 +13,8 @@ type OutputRole = 'result' | 'report' | 'log'
 
 /** Limit for output that waits for a stalled reader. Node.js itself buffers writes to a pipe without a limit. */
 const backlogMax = 8 << 20
+/** The same limit for streamed events. It is higher, so that a slow reader can still get all of a large burst. */
+const streamBacklogMax = 16 << 20
 /** How long a server that is exiting waits for its log to be read. */
 const logFlushMs = 3_000
 
@@ -44,8 +47,35 @@ export function flushOutput(): Promise<unknown> {
   const writes = [process.stdout, process.stderr].map((stream) => new Promise((done) => stream.write('', done)))
   return new Promise((done) => {
     void Promise.all(writes).then(done)
-    if (role === 'log') setTimeout(done, logFlushMs)
+    if (role === 'log') setTimeout(done, logFlushMs).unref()
   })
+}
+
+/** Applies backpressure: waits for the reader if the backlog of stdout or stderr has reached its limit. */
+export async function waitForReader(signal: AbortSignal): Promise<void> {
+  for (const stream of [process.stdout, process.stderr]) {
+    // Write errors are left to `handleOutputErrors`.
+    if (stream.writableLength >= streamBacklogMax) await once(stream, 'drain', { signal }).catch(() => undefined)
+  }
+}
+
+/** Reports an exit that can't wait for the command to finish or for its output to be read. */
+export function abandonOutput(): void {
+  if (role === 'log') return
+  if (process.stdout.writableLength > 0) warnOfLoss('its reader is too slow, so the remaining output is dropped')
+  process.exitCode = 1
+}
+
+/**
+ * Makes writes to a terminal asynchronous, like those to a pipe. Otherwise, a stalled terminal blocks the event loop,
+ * and signal listeners never run. Node.js has no public API for this.
+ */
+export function unblockTerminal(): void {
+  for (const stream of [process.stdout, process.stderr]) {
+    const { _handle: handle } = stream as { _handle?: { fd?: number; setBlocking?(isBlocking: boolean): void } }
+    // Unless libuv has reopened the terminal, the mode would also change for the other processes that use it.
+    if (stream.isTTY && (handle?.fd ?? 0) > 2) handle?.setBlocking?.(false)
+  }
 }
 
 /** Node.js ignores a partial write to a file, so output truncated by a full disk would look like a success. */

@@ -24,7 +24,9 @@ export class PeerProcess {
   constructor(number: number) {
     this.number = number
     const script = fileURLToPath(packagedProgram('cli/demo/peer.js'))
-    this.#child = fork(script, { stdio: ['ignore', 'ignore', 'inherit', 'ipc'] })
+    // A child that inherits a pipe switches it to blocking mode, so a stalled reader would freeze this process.
+    this.#child = fork(script, { stdio: ['ignore', 'ignore', 'pipe', 'ipc'] })
+    this.#child.stderr?.on('data', (chunk: Buffer) => process.stderr.write(chunk))
     this.#child.on('message', (report: Report) => {
       if (report.what === 'started') ({ name: this.#name, port: this.#port } = report)
       if (this.#follower) return this.#follower(report)

@@ -3,6 +3,7 @@ import type { Telepathine, TelepathineOptions } from '../../index.js'
 import { integer, repeatable } from '../common/arguments.js'
 import { configurable } from '../common/config.js'
 import { logger, printLossesOnce, warn } from '../common/output.js'
+import { aborted, shortlyAfter } from '../common/shutdown.js'
 
 /** Options for the peer of a command. */
 export interface JoinOptions {
@@ -26,6 +27,7 @@ export function addJoinOptions(command: Command): Command {
 /** Starts a peer. Its information is logged after `started`, so a command that fails to start prints only why. */
 export async function join(
   { seed, address, port, cluster, network }: JoinOptions,
+  interrupted: AbortSignal,
   started: Promise<void> = Promise.resolve(),
 ): Promise<Telepathine> {
   const options: TelepathineOptions = {
@@ -35,7 +37,10 @@ export async function join(
     ...(network !== undefined && { network }),
   }
   const { Telepathine: Peer } = await import('../../index.js')
-  const peer = await new Peer(port, seed?.join(), options).start().ready()
+  const peer = new Peer(port, seed?.join(), options).start()
+  // Detecting the address can take 30 s.
+  const isReady = await Promise.race([peer.ready().then(() => true), aborted(shortlyAfter(interrupted))])
+  if (!isReady) throw new Error('interrupted')
   printLossesOnce()
   peer.on('error', ({ message }) => warn(message))
   return peer

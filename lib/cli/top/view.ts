@@ -73,12 +73,13 @@ export class LiveView {
   }
 
   /** Resolves when the user quits. Rejects if the first connection fails. */
-  async run(): Promise<void> {
+  async run(interrupted: AbortSignal): Promise<void> {
     const ended = new Promise<void>((resolve, reject) => {
       this.#end = (error) => (error === undefined ? resolve() : reject(error))
     })
     const quit = (): void => this.#end()
-    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, quit)
+    interrupted.addEventListener('abort', quit)
+    process.once('SIGHUP', quit)
     this.#connect()
     const timer = setInterval(() => this.#isPaused || this.#draw(), redrawMs)
     try {

@@ -71,8 +71,9 @@ process.on('message', (n) => {
   const early = send('21')
   const start = await telepathine(t, ['start', `:${port}`, 'apps/mill/double'])
   t.equal(start.code, 0, start.stderr)
-  t.strictSame(await early, { code: 0, stdout: '42\n', stderr: '' })
-  t.match(await send('"x"', '--attempts', '1'), { code: 1, stdout: '', stderr: /^telepathine: [^\n]+\n$/ })
+  t.match(await early, { code: 0, stdout: /^42\n$/, stderr: /^telepathine: waiting for job [\w-]{24}\n$/ })
+  const failure = /^telepathine: waiting for job [\w-]{24}\ntelepathine: [^\n]+\n$/
+  t.match(await send('"x"', '--attempts', '1'), { code: 1, stdout: /^$/, stderr: failure })
   const { json } = await ask({ port }, '/queues')
   t.match(json, [{ name: 'apps/mill/double', waiting: 0, running: 0, dead: 1 }])
 })
@@ -81,4 +82,18 @@ t.test('a peer without a queue stores nothing, and says what it lacks', async (t
   const peer = await served(t)
   const answer = await telepathine(t, ['send', peer.name, 'mill', '1', '--job', '--durable'])
   t.match(answer, { code: 1, stdout: '', stderr: /^telepathine: [^\n]*has no queue[^\n]*\n$/ })
+})
+
+t.test('a wait that times out or is interrupted names the job, which stays in the queue', async (t) => {
+  const port = await freePorts(1)
+  await queued(t, await folder(t), port, '--no-apps')
+  const args = ['send', `:${port}`, 'mill', '21', '--job', '--durable', '--wait']
+  const timedOut = await telepathine(t, [...args, '--wait-timeout', '1'])
+  t.match(timedOut, { code: 1, stdout: /^$/, stderr: /timed out after 1 s while waiting for job [\w-]{24};/ })
+  const script = new Script(t, 'lib/cli/main.ts', args)
+  await script.prints(() => script.stderr.includes('\n'))
+  const [, token] = /^telepathine: waiting for job (\S+)\n$/.exec(script.stderr) ?? []
+  script.child.kill()
+  await script.ended
+  t.match(await ask({ port }, `/jobs/${token}`), { status: 202 })
 })

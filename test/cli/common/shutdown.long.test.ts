@@ -1,0 +1,171 @@
+import { spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import { createServer, type RequestListener } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import t, { type Test } from 'tap'
+import { deferred } from '../../../lib/common/async/wait.js'
+import { Actor, Agent } from '../../../lib/nanite/index.js'
+import { fileMs } from '../../fixtures/limits.js'
+import { isWindows } from '../../fixtures/platform.js'
+import { Script } from '../../fixtures/script.js'
+import { until } from '../../fixtures/until.js'
+import { ask, served } from '../../http/fixtures/ask.js'
+import { telepathine } from '../fixtures/run.js'
+
+t.jobs = 3
+t.setTimeout(fileMs)
+
+const main = 'lib/cli/main.ts'
+const posix = { skip: isWindows && 'Windows has no SIGTERM, and its pipes block' }
+const value = 'x'.repeat(1 << 20)
+const eventLine = `${JSON.stringify({ type: 'say', event: 'a', from: 'b', data: value })}\n`
+
+async function mockPeer(t: Test, listener: RequestListener): Promise<string> {
+  const server = createServer(listener).listen(0, '127.0.0.1')
+  t.teardown(() => server.close().closeAllConnections())
+  await once(server, 'listening')
+  return `:${(server.address() as AddressInfo).port}`
+}
+
+/** A peer that accepts an order for the app `a/b`, but never responds to the request `stallsAt`. */
+async function stallingPeer(t: Test, stallsAt: string) {
+  const stalled = deferred()
+  const address = await mockPeer(t, ({ method, url }, response) => {
+    if (`${method} ${url}` === stallsAt) stalled.resolve()
+    else response.end(JSON.stringify({ apps: [{ name: 'a/b' }], order: 'o' }))
+  })
+  return { address, stalled: stalled.promise }
+}
+
+/** Stops reading stdout, and resolves once output has piled up. */
+async function stallReader({ child: { stdout } }: Script): Promise<void> {
+  stdout?.pause()
+  await until(() => (stdout?.readableLength ?? 0) > 0)
+}
+
+async function terminate({ child }: Script): Promise<number | null> {
+  child.kill()
+  await until(() => child.exitCode !== null || child.signalCode !== null)
+  child.stdout?.resume()
+  return child.exitCode
+}
+
+for (const [command, ...args] of [['hear'], ['know'], ['send', 'a', '--job', '--stream']] as const) {
+  t.test(`${command} exits on SIGTERM if its reader has stalled, and reports the loss`, posix, async (t) => {
+    const address = await mockPeer(t, (_, response) =>
+      response.write(`${JSON.stringify({ type: 'chunk', value, data: value })}\n`),
+    )
+    const script = new Script(t, main, [command, address, ...args])
+    await stallReader(script)
+    t.equal(await terminate(script), 1)
+    t.ok(await script.prints(() => script.stderr.includes('the remaining output is dropped')))
+  })
+}
+
+const python = { skip: spawnSync('python3', ['-c', 'import pty']).status !== 0 && 'needs Python for a terminal' }
+
+t.test('hear exits on SIGTERM if its terminal has stalled', python, async (t) => {
+  const address = await mockPeer(t, (_, response) => response.write(eventLine))
+  const driver = `import os, pty, subprocess, sys
+terminal, output = pty.openpty()
+child = subprocess.Popen(sys.argv[1:], stdout=output)
+os.read(terminal, 1)
+child.terminate()
+print(child.wait())`
+  const script = new Script(t, main, ['hear', address], {}, ['python3', '-c', driver])
+  t.ok(await script.prints((lines) => lines.includes('1')))
+})
+
+t.test('hear applies backpressure, and accounts for every event', posix, async (t) => {
+  const peer = await served(t)
+  const script = new Script(t, main, ['hear', peer.name])
+  await until(() => (peer.say('ready'), script.stdout !== ''))
+  script.child.stdout?.pause()
+  const count = 100
+  // Each event has its own turn and round trip, so that only a stalled command makes the peer drop any.
+  for (let i = 0; i < count; i++) {
+    peer.say('large', value, 0)
+    await ask(peer, '/healthz')
+  }
+  let printed = 0
+  script.child.stdout
+    ?.removeAllListeners('data')
+    .on('data', (text: string) => (printed += text.length))
+    .resume()
+  const missed = (): number => [...script.stderr.matchAll(/(\d+) missed/g)].reduce((sum, [, n]) => sum + Number(n), 0)
+  await until(() => Math.floor(printed / value.length) + missed() === count)
+  t.ok(printed < (count * value.length) / 2)
+  t.equal(await terminate(script), 0)
+})
+
+t.test('a command that fails still gives a slow reader all of its output', posix, async (t) => {
+  const address = await mockPeer(t, (_, response) => response.end(eventLine))
+  const script = new Script(t, main, ['hear', address])
+  script.child.stdout?.pause()
+  await script.prints(() => script.stderr.includes('has stopped'))
+  // This command takes longer than a failed command lingers.
+  await telepathine(t, ['stop', (await stallingPeer(t, 'GET /apps')).address, 'a/b', '--timeout', '2'])
+  script.child.stdout?.resume()
+  t.equal(await script.ended, 1)
+  t.ok(script.stdout.endsWith(`${value}"\n`))
+})
+
+for (const [command, stallsAt] of [
+  ['start', 'PUT /apps/a/b'],
+  ['start', 'GET /apps/a/b'],
+  ['stop', 'GET /apps/a/b'],
+] as const) {
+  t.test(`${command} exits on SIGTERM if its peer stalls at ${stallsAt}`, posix, async (t) => {
+    const { address, stalled } = await stallingPeer(t, stallsAt)
+    const script = new Script(t, main, [command, address, 'a/b', '--timeout', '3600'])
+    await stalled
+    t.equal(await terminate(script), 1)
+    t.ok(await script.prints(() => script.stderr.startsWith('telepathine: interrupted')))
+  })
+
+  t.test(`${command} respects --timeout if its peer stalls at ${stallsAt}`, async (t) => {
+    const { address } = await stallingPeer(t, stallsAt)
+    const result = await telepathine(t, [command, address, 'a/b', '--timeout', '1'])
+    t.match(result, { code: 1, stderr: /no response for 1 s|not done after 1 s/ })
+  })
+}
+
+t.test('--answer-timeout does not extend the wait for a rollout', async (t) => {
+  const { address } = await stallingPeer(t, 'GET /apps/a/b')
+  const script = new Script(t, main, ['stop', address, 'a/b', '--timeout', '1', '--answer-timeout', '3600'])
+  t.ok(await script.prints(() => /not done after 1 s: \S+ does not respond/.test(script.stderr)))
+})
+
+t.test('send --wait prints the token if it is interrupted while the job is stored', posix, async (t) => {
+  const address = await mockPeer(t, (_, response) => {
+    script.child.kill()
+    response.end('{"token":"the-token"}')
+  })
+  const script: Script = new Script(t, main, ['send', address, 'a', '--job', '--durable', '--wait'])
+  t.equal(await script.ended, 1)
+  t.match(script.stderr, /interrupted while waiting for job the-token;/)
+})
+
+t.test('a mapper exits on SIGTERM if its reader has stalled', posix, async (t) => {
+  const script = new Script(t, main, ['mapper'])
+  script.child.stdin?.write(`void process.stdout.write('x'.repeat(${value.length}))\n`)
+  await stallReader(script)
+  t.equal(await terminate(script), 1)
+})
+
+t.test('a mapper exits on SIGTERM if its agent never responds', posix, async (t) => {
+  const peer = await served(t)
+  const called = deferred()
+  class Mute extends Actor {
+    static override expose = ['wait']
+    wait(): Promise<never> {
+      called.resolve()
+      return new Promise(() => undefined)
+    }
+  }
+  new Agent(peer).register(new Mute())
+  const script = new Script(t, main, ['mapper', '--seed', peer.name])
+  script.child.stdin?.end(`Nanite.request('/mute/wait', '', { timeout: 3600000 }, p)\n`)
+  await called.promise
+  t.equal(await terminate(script), 1)
+})
