@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { Command } from 'commander'
+import { redact } from '../common/secrets.js'
 import { agent } from './commands/agent.js'
 import { backup } from './commands/backup.js'
 import { completion } from './commands/completion.js'
@@ -26,7 +27,6 @@ import { start } from './commands/start.js'
 import { stop } from './commands/stop.js'
 import { top } from './commands/top.js'
 import { warnOfIgnoredOptions } from './common/ignored-options.js'
-import { withoutLogins } from './common/output.js'
 
 /** The commands in the order of the help. Each has a file of its own in this folder. */
 const commands: readonly ((program: Command) => void)[] = [
@@ -65,7 +65,7 @@ export const program = new Command('telepathine')
   .description('Run, inspect and manage a cluster of Node.js processes.')
   .version(manifest.version)
   .exitOverride()
-  .configureOutput({ outputError: (text, write) => write(`telepathine: ${oneLine(withoutLogins(text))}\n`) })
+  .configureOutput({ outputError: (text, write) => write(`telepathine: ${oneLine(redact(text))}\n`) })
 
 for (const add of commands) add(program)
 for (const command of program.commands) command.hook('preAction', warnOfIgnoredOptions)

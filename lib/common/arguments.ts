@@ -1,4 +1,5 @@
 import { type ErrorCode, TelepathineError } from './errors.js'
+import { redactValue, secretLengthMin } from './secrets.js'
 
 /** The error for an argument that breaks its rule, as in `port must be an integer from 0 to 65535, got 70000`. */
 export function refuse(
@@ -8,14 +9,15 @@ export function refuse(
   code: ErrorCode = 'ERR_OPTION',
   options?: { cause?: unknown },
 ): TelepathineError {
-  return new TelepathineError(code, `${name} must be ${rule}, got ${describe(value)}`, options)
+  const got = /^(an object|true or false)/.test(rule) ? describeMisplaced(value) : describe(value)
+  return new TelepathineError(code, `${name} must be ${rule}, got ${got}`, options)
 }
 
-/** A refused value for an error message: recognisable and short for every value. */
+/** A refused value for an error message: recognisable, short, and without secrets. */
 export function describe(value: unknown): string {
   switch (typeof value) {
     case 'string':
-      return JSON.stringify(value.length > 100 ? `${value.slice(0, 100)}…` : value)
+      return JSON.stringify(excerpt(value))
     case 'object':
       return value === null ? 'null' : Array.isArray(value) ? 'an array' : 'an object'
     case 'function':
@@ -24,6 +26,21 @@ export function describe(value: unknown): string {
       return String(value)
   }
 }
+
+/** Describes a value where no string belongs. A string is then often a misplaced secret, unless it is too short. */
+export function describeMisplaced(value: unknown): string {
+  const isLong = typeof value === 'string' && value.length >= secretLengthMin.token
+  return isLong ? `a string of ${value.length} characters` : describe(value)
+}
+
+/** The start of a text. It is redacted first, because a truncated secret is no longer recognizable. */
+export function excerpt(text: string, lengthMax = 100): string {
+  const redacted = redactValue(text.slice(0, redactedLengthMax))
+  return redacted.length > lengthMax ? `${redacted.slice(0, lengthMax)}…` : redacted
+}
+
+/** Bounds the time that a huge value takes. */
+const redactedLengthMax = 16_384
 
 /** Whether a value is a promise, or anything else with `then`. */
 export function isThenable(value: unknown): value is PromiseLike<unknown> {

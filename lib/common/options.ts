@@ -1,4 +1,4 @@
-import { describe, refuse } from './arguments.js'
+import { describe, describeMisplaced, excerpt, refuse } from './arguments.js'
 import { TelepathineError } from './errors.js'
 import { warnOnce } from './warnings.js'
 
@@ -58,11 +58,11 @@ export class OptionReader<T extends object> {
     const { path, warnsIn } = this.#rules
     const name = path === undefined ? 'options' : `option ${path}`
     if (warnsIn === undefined || options === null) {
-      throw this.#error(`${name} must be an object, got ${describe(options)}`)
+      throw this.#error(`${name} must be an object, got ${describeMisplaced(options)}`)
     }
     // as a listener of a signal, a method receives the signal's name
     if (typeof options === 'string' && /^SIG[A-Z]/.test(options)) return {} as T
-    warnOnce(warnsIn, `${name} of ${warnsIn} must be an object, got ${describe(options)}; it is ignored`)
+    warnOnce(warnsIn, `${name} of ${warnsIn} must be an object, got ${describeMisplaced(options)}; it is ignored`)
     return {} as T
   }
 
@@ -86,7 +86,7 @@ export class OptionReader<T extends object> {
   }
 
   #unknown(given: string, spelling: string): void {
-    const name = this.#full(given.length > nameLengthMax ? `${given.slice(0, nameLengthMax)}…` : given)
+    const name = this.#full(excerpt(given, nameLengthMax))
     const known = nearest(spelling, this.#names)
     const hint = resembles(spelling, known)
       ? `the nearest known is ${this.#full(known)}`

@@ -2,6 +2,7 @@
 import { dropOldest } from './pure/bounded.js'
 import { errorCodes, type ErrorCode } from './errors.js'
 import { escaped, escapedLines } from './escapes.js'
+import { redact } from './secrets.js'
 import { codeOf, reasonOf } from './thrown.js'
 import { systemClock, type Clock } from './time/clock.js'
 
@@ -204,9 +205,9 @@ export function forgetWarnings(): void {
   ofProcess.forget()
 }
 
-/** Cause, detail and remedy in one sentence. */
+/** Cause, detail and remedy in one sentence, without secrets. */
 export function textOf({ cause, detail, remedy }: Pick<Report, 'cause' | 'detail' | 'remedy'>): string {
-  return `${cause}${detail === undefined ? '' : `: ${detail}`}${remedy === undefined ? '' : `; ${remedy}`}`
+  return redact(`${cause}${detail === undefined ? '' : `: ${detail}`}${remedy === undefined ? '' : `; ${remedy}`}`)
 }
 
 /** The end of a line, for people and programs that add up the losses. */
@@ -222,8 +223,8 @@ export function printWarning(report: Report): void {
     return process.emitWarning(text, lost === undefined ? { code } : { code, detail: countOf(report) })
   }
   const own = codeOf(error)
-  const detail = `${escapedLines(framesOf(error))}\n(there is no listener for the event error)`
-  process.emitWarning(escapedLines(reasonOf(error)), {
+  const detail = `${escapedLines(redact(framesOf(error)))}\n(there is no listener for the event error)`
+  process.emitWarning(escapedLines(redact(reasonOf(error))), {
     type: error.name,
     detail,
     ...(typeof own === 'string' && { code: own }),

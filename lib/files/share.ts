@@ -9,6 +9,7 @@ import { NameQueue } from './queue.js'
 import { newest, toRecord, type FileRecord } from './record.js'
 import type { Telepathine } from '../telepathine.js'
 import { warnUnheard } from '../common/warnings.js'
+import { redactError, throwRedacted } from '../common/secrets.js'
 import type { Watch } from './watch.js'
 import { portOf } from '../peer/port.js'
 
@@ -145,7 +146,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   /** Starts syncing. Subclasses must call this at the end of their constructor. */
   protected begin(): void {
     this.atClose(portOf(this.peer).stops.add({ handOver: () => this.close() }))
-    this.#opening = outsideRequest(() => this.#open())
+    this.#opening = outsideRequest(() => this.#open()).catch(throwRedacted)
     this.#opening.catch((error: unknown) => this.report(error))
   }
 
@@ -223,7 +224,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Emits an `error` event, or a process warning if there is no listener. */
   protected report(error: unknown): void {
-    const known = error instanceof Error ? error : new Error(String(error))
+    const known = redactError(error instanceof Error ? error : new Error(String(error)))
     debug('%s', known.message)
     if (this.listenerCount('error') > 0) this.emit('error', known)
     else warnUnheard(known, portOf(this.peer).reporter)

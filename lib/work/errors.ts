@@ -1,4 +1,5 @@
 import { TelepathineError, type ErrorCode } from '../common/errors.js'
+import { hideSecretProperties } from '../common/secrets.js'
 import { Refusal } from './wire/frame.js'
 import type { ErrorRecord } from './wire/error-record.js'
 
@@ -28,6 +29,8 @@ export class CallError extends TelepathineError {
     this.peer = details.peer
     this.maybeExecuted = details.maybeExecuted ?? false
     this.retryAfterMs = details.retryAfterMs
+    // `peer` can be the caller's `target` option.
+    if (code === 'ERR_NO_WORKER') hideSecretProperties(this)
   }
 
   /** The `data` property of the handler's error, or the `issues` for an invalid input. Otherwise, `undefined`. */

@@ -52,11 +52,12 @@ export const localNetwork: Conditions = {
 export function checkConditions(conditions: Conditions): Conditions {
   for (const chance of ['loss', 'duplication', 'reordering', 'corruption'] as const) {
     const value = conditions[chance]
-    if (!(value >= 0 && value <= 1)) throw new RangeError(`${chance} must be from 0 to 1, got ${value}`)
+    if (!(value >= 0 && value <= 1)) throw new RangeError(`${chance} must be from 0 to 1, got ${describe(value)}`)
   }
   const [least, most] = conditions.latencyMs
   if (!(least >= 0 && most >= least && most < Infinity)) {
-    throw new RangeError(`latencyMs must be [least, most] with 0 <= least <= most, got [${least}, ${most}]`)
+    const got = `[${describe(least)}, ${describe(most)}]`
+    throw new RangeError(`latencyMs must be [least, most] with 0 <= least <= most, got ${got}`)
   }
   const { mtu = Infinity } = conditions
   if (mtu !== Infinity && !(Number.isInteger(mtu) && mtu >= mtuMin)) {

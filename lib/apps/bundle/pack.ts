@@ -9,6 +9,7 @@ import { createGzip } from 'node:zlib'
 import { markKeyFree } from './key-removal.js'
 import { keySearch } from './secrets.js'
 import { stage } from './stage.js'
+import { redactError } from '../../common/secrets.js'
 
 /** An app archive created by {@link packApp}. */
 export interface PackedApp {
@@ -75,7 +76,7 @@ export async function packApp(
     }
   } catch (error) {
     await remove()
-    throw error
+    throw error === signal?.reason ? error : redactError(error)
   }
 }
 

@@ -1,6 +1,6 @@
 import { stripVTControlCharacters } from 'node:util'
-import { describe } from '../../common/arguments.js'
 import { escaped, escapedLines } from '../../common/escapes.js'
+import { redactRegistered } from '../../common/secrets.js'
 
 /** Prints rows in columns. Removes control characters, because cells can contain text from other peers. */
 export function printTable(head: readonly string[], rows: readonly (readonly string[])[]): void {
@@ -33,16 +33,7 @@ export function print(line: string): void {
 
 /** Prints an error message on stderr. */
 export function warn(message: string): void {
-  process.stderr.write(`telepathine: ${plain(withoutLogins(message))}\n`)
-}
-
-/** Shortens the URLs of the command line that may have a password to their schemes, as errors quote arguments. */
-export function withoutLogins(message: string): string {
-  return process.argv.reduce((text, argument) => {
-    const [url, scheme] = /(\w+:\/\/).*[@=].*/s.exec(argument) ?? []
-    if (url === undefined) return text
-    return text.replaceAll(describe(argument), `"${scheme}…"`).replaceAll(url, `${scheme}…`)
-  }, message)
+  process.stderr.write(`telepathine: ${plain(redactRegistered(message))}\n`)
 }
 
 /** Keeps Node.js from printing the losses that {@link logger} prints too. */

@@ -3,6 +3,7 @@ import * as json5 from 'json5'
 import { TelepathineError } from '../errors.js'
 import { decodeUTF16, readBytes } from './text-files.js'
 import { asMeant } from './literals.js'
+import { throwRedacted } from '../secrets.js'
 import { warnOnce } from '../warnings.js'
 
 /**
@@ -14,7 +15,7 @@ import { warnOnce } from '../warnings.js'
  * @throws TelepathineError `ERR_OPTION` names file and line. Errors of the system are passed on.
  */
 export async function readSettings(path: string, part = (content: unknown): unknown => content): Promise<unknown> {
-  const bytes = await readBytes(path)
+  const bytes = await readBytes(path).catch(throwRedacted)
   const utf16 = decodeUTF16(bytes)
   const isDamaged = utf16 === undefined && !isUtf8(bytes)
   const text = utf16 ?? new TextDecoder().decode(bytes)

@@ -1,5 +1,6 @@
 import { createReadStream } from 'node:fs'
 import { TelepathineError } from '../errors.js'
+import { secretLengthMin } from '../secrets.js'
 
 /** Largest file that is read. */
 const bytesMax = 16 << 20
@@ -33,9 +34,6 @@ export function plainPEM<T extends string | Uint8Array>(given: T): T | string {
   })
   return plain.length === 0 ? (decoded ?? given) : plain.join('')
 }
-
-/** Minimum length of a secret. */
-export const secretLengthMin = { network: 16, token: 8 } as const
 
 /** A secret without surrounding quotes and blanks. If the rest would be too short, they are part of the secret. */
 export function bareSecret(secret: string, kind: keyof typeof secretLengthMin): string {

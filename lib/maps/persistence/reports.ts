@@ -1,6 +1,7 @@
 /** The messages of `persistShared`. System errors go in `detail`, which other peers don't see. */
 import { codeOf, reasonOf } from '../../common/thrown.js'
 import type { Report } from '../../common/warnings.js'
+import { redactError } from '../../common/secrets.js'
 import type { ExitWarning } from '../../peer/events/exit-hook.js'
 import type { Finding } from '../../peer/health/problems.js'
 
@@ -9,7 +10,7 @@ const diskRemedy = 'free up disk space, or make the persistShared directory writ
 /** Has the system's error code, such as `ENOSPC`. */
 export function saveError(path: string, cause: unknown): Error {
   const text = `cannot save shared data in ${path}: ${reasonOf(cause)}; ${diskRemedy}`
-  return Object.assign(new Error(text, { cause }), { code: codeOf(cause), path })
+  return redactError(Object.assign(new Error(text, { cause }), { code: codeOf(cause), path }))
 }
 
 export function failingDisk(path: string, { code = 'unknown error' }: NodeJS.ErrnoException): Finding {

@@ -1,7 +1,8 @@
 import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
-import { describe, refuse } from '../../common/arguments.js'
+import { describe, excerpt, refuse } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
+import { registerKeysIn } from '../../common/secrets.js'
 
 /** The address of a socket. */
 export interface Address {
@@ -126,10 +127,11 @@ function nameOrV4(text: string): string | undefined {
   const labels = name.split('.')
   const fit = labels.every((label) => /^[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$/.test(label))
   if (!fit || name.length > 253) return undefined
+  if (name !== text) registerKeysIn(text)
   return /^(\d+|0x[0-9a-f]*)$/.test(labels.at(-1) ?? '') ? undefined : name
 }
 
 function invalid(what: string, rule: string, value: unknown): TelepathineError {
-  const got = typeof value === 'string' ? JSON.stringify(value.slice(0, 300)) : describe(value)
+  const got = typeof value === 'string' ? JSON.stringify(excerpt(value, 300)) : describe(value)
   return new TelepathineError('ERR_ADDRESS', `${what} must be ${rule}, got ${got}`)
 }

@@ -1,6 +1,7 @@
 import { Socket } from 'node:net'
 import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
+import { redactError } from '../../common/secrets.js'
 import { FrameDecoder } from '../../net/tcp/frame.js'
 import { protocol } from '../agent/agent-connection.js'
 import { encodeFrames } from './message-batch.js'
@@ -144,5 +145,5 @@ function refused(channel: string, why: string): TelepathineError {
 
 function withPath(error: NodeJS.ErrnoException, channel: string, path: string): Error {
   const message = `channel ${channel}: no server listens at ${path} (${error.message})`
-  return Object.assign(new Error(message, { cause: error }), { code: error.code })
+  return redactError(Object.assign(new Error(message, { cause: error }), { code: error.code }))
 }

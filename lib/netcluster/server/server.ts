@@ -4,6 +4,7 @@ import { outsideRequest } from '../../common/async/context.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { warnUnheard } from '../../common/warnings.js'
+import { throwRedacted } from '../../common/secrets.js'
 import type { AgentConnection } from '../agent/agent-connection.js'
 import { Channel } from './channel.js'
 import { checkConfig, defaultConfig, type NCConfig, type ServerSettings } from '../config.js'
@@ -124,7 +125,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   }
 
   #enqueue(change: () => Promise<void>): Promise<void> {
-    const changed = outsideRequest(() => this.#lastChange.then(change))
+    const changed = outsideRequest(() => this.#lastChange.then(change).catch(throwRedacted))
     this.#lastChange = changed.catch(() => undefined)
     return changed
   }

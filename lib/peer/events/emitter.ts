@@ -14,6 +14,7 @@ import { toError } from '../../common/thrown.js'
 import { createDebug } from '../../common/debug.js'
 import { isThenable } from '../../common/arguments.js'
 import { type Reporter, warnUnheard } from '../../common/warnings.js'
+import { redact } from '../../common/secrets.js'
 import { joined, ListenerBranch, pathOf } from './listeners.js'
 
 const log = createDebug('telepathine:peer')
@@ -172,7 +173,7 @@ export class Emitter extends Base {
     if (branch.hasWarned || !(limit > 0 && count > limit)) return
     branch.hasWarned = true
     const cause = `${branch.path.map(String).join(':')} has ${count} listeners, which may be a memory leak`
-    const warning = new Error(`${cause}: remove some, or raise the limit with setMaxListeners()`)
+    const warning = new Error(`${redact(cause)}: remove some, or raise the limit with setMaxListeners()`)
     process.emitWarning(Object.assign(warning, { name: 'MaxListenersExceededWarning', emitter: this, count }))
   }
 

@@ -1,6 +1,7 @@
 import { reasonOf } from '../../common/thrown.js'
 import type { Clock } from '../../common/time/clock.js'
 import { escaped } from '../../common/escapes.js'
+import { redact } from '../../common/secrets.js'
 import { countOf, type Report, type ReportSink, textOf, warnOnce } from '../../common/warnings.js'
 
 /** Receives one message when a problem starts and another when it clears. `console`, pino and winston all work. */
@@ -180,7 +181,7 @@ export class Problems implements ReportSink {
       warnOnce('logger', `option logger: ${level}() must not throw, got ${shortMessageOf(error)}`)
     }
     try {
-      const result = this.#logger?.[level](`telepathine ${this.#name()}: ${text}`)
+      const result = this.#logger?.[level](redact(`telepathine ${this.#name()}: ${text}`))
       if (result instanceof Promise) result.catch(failed)
     } catch (error) {
       failed(error)
@@ -190,7 +191,7 @@ export class Problems implements ReportSink {
 
 /** The message of anything that was thrown, short enough for a line. Never throws. */
 export function shortMessageOf(thrown: unknown): string {
-  return reasonOf(thrown).slice(0, textLengthMax / 2)
+  return redact(reasonOf(thrown)).slice(0, textLengthMax / 2)
 }
 
 function lineOf({ cause, detail, remedy }: Pick<Report, 'cause' | 'detail' | 'remedy'>): string {
@@ -198,7 +199,7 @@ function lineOf({ cause, detail, remedy }: Pick<Report, 'cause' | 'detail' | 're
 }
 
 function oneLine(text: string): string {
-  return escaped(text).slice(0, textLengthMax)
+  return escaped(redact(text)).slice(0, textLengthMax)
 }
 
 function zeroes(): Record<ProblemKind, number> {

@@ -1,0 +1,51 @@
+import { unwrapped } from '../../common/disk/text-files.js'
+import { redactValue, registerKeysIn, registerSecret, secretLengthMin } from '../../common/secrets.js'
+import { type Setting, stringsOf } from './setting.js'
+
+/** Hides the arguments that may be secret from errors and warnings, even if a typo has moved them out of place. */
+export function registerArguments(args: readonly string[]): void {
+  let isKey = false
+  for (const [i, argument] of args.entries()) {
+    // In `--network KEY1 KEY2`, the second key is parsed as a seed.
+    isKey = args[i - 1] === '--network' || (isKey && /^[^.:/]{16,}$/.test(argument))
+    const isCredential = (isKey || args[i - 1] === '--token') && !/^--[a-z]/.test(argument)
+    if (isCredential) registerCredential(argument)
+    else registerValue(argument)
+  }
+}
+
+/** Does the same for a value from the environment or a config file. */
+export function registerSetting({ name, value }: Pick<Setting, 'name' | 'value'>): void {
+  for (const text of stringsOf(value)) {
+    if (name === 'token' || name === 'network') registerCredential(text)
+    else registerValue(text)
+  }
+}
+
+function registerCredential(text: string): void {
+  const secret = unwrapped(text)
+  if (secret.length >= secretLengthMin.token) registerSecret(secret)
+}
+
+function registerValue(text: string): void {
+  const shown = shownAs(text)
+  if (shown === text) return
+  registerSecret(text, shown)
+  registerKeysIn(text)
+  // Some errors quote a value as JSON.
+  const escaped = JSON.stringify(text).slice(1, -1)
+  if (escaped !== text) registerSecret(escaped, shown)
+  // Commander passes on only the value of `--name=value`.
+  const [, value] = /^--[\w-]+=(.+)$/s.exec(text) ?? []
+  if (value !== undefined && shownAs(value) !== value) registerSecret(value, shownAs(value))
+}
+
+function shownAs(text: string): string {
+  if (text.length < secretLengthMin.token) return text
+  if (/^\s*(\{.*:|\[\s*["'{])/s.test(text)) return `${text.trimStart().charAt(0)}…`
+  const [, scheme] = /^(\w+:\/\/).*[@=]/s.exec(text) ?? []
+  if (scheme !== undefined) return `${scheme}…`
+  const redacted = redactValue(text)
+  const [, name, value = ''] = /^([\w.-]+=)(.*)$/s.exec(redacted) ?? []
+  return value.length >= secretLengthMin.token ? `${name}…` : redacted
+}

@@ -1,0 +1,128 @@
+/**
+ * Removes secrets from errors and warnings. A secret in the wrong place can only be recognized by its shape.
+ *
+ * Messages can quote input from the network, so each pattern must take linear time.
+ */
+
+/** Minimum length of a secret. */
+export const secretLengthMin = { network: 16, token: 8 } as const
+
+/** The body may be truncated, or have escaped line breaks. */
+const pemBlock =
+  /(-----BEGIN [A-Z\d ]{1,40}-----)[\w\s+/=\\:,%-]+?(?:-----END [A-Z\d ]{1,40}-----|(?![\w\s+/=\\:,%-]))/g
+/** A URL after its scheme, up to the next URL. Resolving it as a path leaves only one slash. */
+const url = /(?<=(\w{2,8}))(:\/\/(?!\/)|:\/(?=[^\s/:]+:))(\S+?)(?=:\/\/|\s|$)/g
+/** `--token=…`, `DB_PASSWORD=…` and `"networkKey": "…"`. A plain `key` is usually the name of an entry. */
+const secretField =
+  /((?:token|secret|passw(?:or)?d|network|(?:api|access|network|private|secret)[_-]?key)(?:=|\\?": ?\[?(?=\\?"))(?:\\?["'])?)[^\s…]\S*/gi
+/** 256 bits take 43 characters in base64. */
+const base64Run = /(?<![\w+/-])[\w+/-]{43,}={0,2}/g
+/** Changes of case that are common in random text and rare in names, even in camel case. */
+const caseChange = /[a-z][\d_-]{0,4}[A-Z](?![a-z]{2})|[A-Z][\d_-]{0,4}[A-Z][a-z]|[A-Z]\d{1,4}[a-z]/g
+/** Matches any text that one of the patterns above would change. */
+const mayHaveSecret = /-----|:\/|=|":|[\w+/-]{43}/
+/** Quotes and punctuation that follow a value in a message. */
+const closingCharacters = `"'\\)]},;:`
+
+/** Secrets that have no recognizable shape, and the text to show instead. */
+const registered = new Map<string, string>()
+const registeredMax = 256
+
+/** Replaces keys, PEM blocks, URL logins and queries, values such as `token=…`, and registered secrets with `…`. */
+export function redact(text: string): string {
+  const known = redactRegistered(text)
+  // An overloaded peer creates many errors, and few of them contain anything that needs a closer look.
+  if (!mayHaveSecret.test(known)) return known
+  return known
+    .replace(pemBlock, '$1…')
+    .replace(url, (_, scheme: string, slashes: string, rest: string) => slashes + redactAfterScheme(scheme, rest))
+    .replace(secretField, (field, name: string) => `${name}…${closingOf(field)}`)
+    .replace(base64Run, redactKeys)
+}
+
+/** Redacts a single value. Its end is known, so this also covers a password that contains spaces. */
+export function redactValue(value: string): string {
+  const [, scheme, rest] = /^([\w+.-]+:\/\/)(.*)$/s.exec(value) ?? []
+  return redact(scheme === undefined || rest === undefined ? value : scheme + redactAfterScheme(scheme, rest))
+}
+
+/** Hides `secret` in all later errors and warnings of this process. */
+export function registerSecret(secret: string, replacement = '…'): void {
+  if (registered.size >= registeredMax) registered.delete(registered.keys().next().value ?? '')
+  registered.set(secret, replacement)
+}
+
+/** Registers the keys in a hostname, which are no longer recognizable once it is converted to lowercase. */
+export function registerKeysIn(host: string): void {
+  for (const label of host.match(/[\w-]{43,}/g) ?? []) if (isKeyShaped(label)) registerSecret(label.toLowerCase())
+}
+
+/** Hides only the secrets passed to {@link registerSecret}, for text that may show key-like values on purpose. */
+export function redactRegistered(text: string): string {
+  let redacted = text
+  for (const [secret, replacement] of registered) {
+    redacted = redacted.replaceAll(secret, (_, at: number, whole: string) =>
+      /[a-z\d]/i.test(whole.charAt(at + secret.length)) ? secret : replacement,
+    )
+  }
+  return redacted
+}
+
+/**
+ * Redacts an error and its causes in place, because Node.js quotes paths and hostnames in its own errors. Never pass it
+ * an error that belongs to the application.
+ */
+export function redactError<T>(error: T, causesLeft = 8): T {
+  if (!(error instanceof Error)) return error
+  hideSecretProperties(error)
+  if (causesLeft > 0) redactError(error.cause, causesLeft - 1)
+  const { message } = error
+  const redacted = redact(String(message))
+  if (redacted === message) return error
+  const stack = error.stack?.replace(message, () => redacted)
+  Reflect.set(error, 'stack', stack)
+  Reflect.set(error, 'message', redacted)
+  return error
+}
+
+/** Rethrows an error after {@link redactError}, for use with `catch()`. */
+export function throwRedacted(error: unknown): never {
+  throw redactError(error)
+}
+
+/** Keeps properties such as `path` from being printed with an error if they contain a secret. They remain readable. */
+export function hideSecretProperties(error: Error): void {
+  for (const [name, value] of Object.entries(error)) {
+    if (typeof value === 'string' && redact(value) !== value) Reflect.defineProperty(error, name, { enumerable: false })
+  }
+}
+
+function redactAfterScheme(scheme: string, rest: string): string {
+  // Messages that explain the format of a URL use this placeholder.
+  if (/^\[?user:password@/.test(rest)) return rest
+  // Passwords often contain an unescaped `/`, `?` or `@`, so the login extends to the last `@`.
+  const isPath = /^(http|ws)/.test(scheme) && /^(\[[\da-f:]+\]|[^/:@]*):\d+\//.test(rest)
+  const loginEnd = /^[^/:@]*[:@]/.test(rest) && !isPath ? rest.lastIndexOf('@') : -1
+  const queryAt = rest.search(/\?[\w.-]+=/)
+  if (queryAt >= 0 && queryAt < loginEnd) return `…${closingOf(rest)}`
+  const address = queryAt < 0 ? rest : `${rest.slice(0, queryAt)}?…${closingOf(rest)}`
+  return loginEnd < 0 ? address : `…${address.slice(loginEnd)}`
+}
+
+function closingOf(text: string): string {
+  let at = text.length
+  while (at > 0 && closingCharacters.includes(text.charAt(at - 1))) at--
+  return text.slice(at)
+}
+
+function redactKeys(run: string): string {
+  // A slash separates the segments of a path, unless the run is standard base64 or an Ed25519 key without its header.
+  const isBase64 = /[+=]|MC4CAQAw/.test(run)
+  return run.replace(isBase64 ? /.+/ : /[^/]+/g, (part) => (isKeyShaped(part) ? '…' : part))
+}
+
+/** Misses about 2 in 100,000 random keys. Hashes and UUIDs have one case, and job tokens are too short. */
+function isKeyShaped(text: string): boolean {
+  // A longer name may contain a short random part, as temporary directories do.
+  return text.length >= 43 && (text.match(caseChange)?.length ?? 0) >= (text.length > 44 ? 4 : 2)
+}

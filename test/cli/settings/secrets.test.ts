@@ -1,0 +1,76 @@
+import { CommanderError } from 'commander'
+import t, { type Test } from 'tap'
+import { warn } from '../../../lib/cli/common/output.js'
+import { program } from '../../../lib/cli/program.js'
+import { reveals, firstSeed, secretsFor } from '../../fixtures/secrets.js'
+import { leakOf, type Mistake, placesIn, runMistake, validArguments } from '../fixtures/misplace.js'
+
+/** Returns a function that resolves to the stderr of a command line. It stops before the command's action. */
+function parser(t: Test): (mistake: Mistake) => Promise<string> {
+  const folder = t.testdir()
+  let isOn = true
+  t.teardown(() => void (isOn = false))
+  for (const command of program.commands) {
+    command.hook('preAction', () => {
+      if (isOn) throw new CommanderError(0, 'test', 'the action is skipped')
+    })
+  }
+  return (mistake) => stderrOf(() => runMistake(mistake, folder))
+}
+
+async function stderrOf(run: () => unknown): Promise<string> {
+  let output = ''
+  process.stderr.write = (text) => Boolean((output += String(text)))
+  try {
+    await run()
+  } finally {
+    Reflect.deleteProperty(process.stderr, 'write')
+  }
+  return output
+}
+
+t.test('no argument, option, variable or config file of any command reveals a secret while it is parsed', async (t) => {
+  const parse = parser(t)
+  const leaks: string[] = []
+  let seed = firstSeed
+  for (const command of program.commands) {
+    for (const place of placesIn(command, validArguments(command, ':1111'))) {
+      for (const secret of secretsFor(seed++)) {
+        const output = await parse(place(secret.text))
+        if (reveals(output, secret)) leaks.push(leakOf(place(secret.text), secret, output))
+      }
+    }
+  }
+  t.same(leaks, [])
+})
+
+t.test('a secret of any shape is hidden if the command line identifies it', async (t) => {
+  const parse = parser(t)
+  const cases: [string[], string][] = [
+    [['members', ':1111', '--tokn=hunter-one'], "unknown option '--tokn=…'"],
+    [['members', '--answer-timeout', '--token', 'hunter-two'], "argument '--token' is invalid"],
+    [['peer', '--cluster', '--token', 'hunter-three'], "value '…' is invalid"],
+    [['peer', '--network', 'the-first-passphrase', 'hunter-four-passphrase'], "value '…' is invalid"],
+    [['peer', ':0', '--config', '{"a":"hunter-five"}'], 'cannot read the options in {…'],
+    [['peer', ':0', '--config={"a":"hunter-six"}'], 'cannot read the options in {…'],
+  ]
+  for (const [args, expected] of cases) {
+    const output = await parse({ args })
+    t.match(output, expected)
+    t.notMatch(output, 'hunter')
+  }
+})
+
+t.test('ordinary mistakes are shown', async (t) => {
+  const parse = parser(t)
+  const path = '/no/such/folder/with/a/long/name/for/the/Options/of/MyService.json'
+  t.match(await parse({ args: ['peer', ':0', '--network', 'a-long-passphrase', '--config', path] }), path)
+  t.match(await parse({ args: ['peer', ':0', '--grace=twenty-five'] }), "'twenty-five' is invalid")
+  t.match(await parse({ args: ['peer', ':0', '--graec=25'] }), "unknown option '--graec=25'")
+})
+
+t.test('a hint still shows a page cursor that looks like a key', async (t) => {
+  const hint = `add --from=${Buffer.from('customer 1001 of the northern region').toString('base64url')}`
+  await parser(t)({ args: ['entities', ':1111', 'name', hint.slice(4, 24)] })
+  t.equal(await stderrOf(() => warn(hint)), `telepathine: ${hint}\n`)
+})

@@ -1,0 +1,105 @@
+import fc from 'fast-check'
+import { createHash } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import { inspect } from 'node:util'
+import t from 'tap'
+import { describe } from '../../lib/common/arguments.js'
+import { TelepathineError } from '../../lib/common/errors.js'
+import { checkFlag, OptionReader } from '../../lib/common/options.js'
+import { redact, redactError } from '../../lib/common/secrets.js'
+import { CallError } from '../../lib/work/index.js'
+import { newToken } from '../../lib/work/jobs/token.js'
+import { holds } from '../fixtures/holds.js'
+import { firstSeed, reveals, secretsFor } from '../fixtures/secrets.js'
+import { misplace } from './fixtures/misplace.js'
+import { simulatedSubjects } from './fixtures/simulated-subjects.js'
+
+const key = 'q7Zr0-Xk2LmP9vTbYc4HwN8sJdE1uGaF_o5RiKx3BzA'
+
+t.test('a secret is hidden wherever it is in a message, and redacting twice changes nothing', async () => {
+  const wrappers = [
+    (text: string) => `got ${text}, which is invalid`,
+    (text: string) => `got ${describe(`${'x'.repeat(80)} ${text}`)}`,
+    (text: string) => `open '/srv/app/${text.replaceAll('//', '/')}.tmp'`,
+    (text: string) => JSON.stringify({ page: 'http://localhost/', value: text }),
+  ]
+  holds(
+    fc.property(fc.nat(), fc.constantFrom(...wrappers), (seed, wrap) =>
+      secretsFor(seed).every((secret) => {
+        const redacted = redact(wrap(secret.text))
+        return !reveals(redacted, secret) && redact(redacted) === redacted
+      }),
+    ),
+  )
+})
+
+t.test('the text around a secret remains', async (t) => {
+  const cases = {
+    [`no folder /srv/${key}/apps`]: 'no folder /srv/…/apps',
+    [`got "${key.replace('-', '/').replace('_', '+')}="`]: 'got "…"',
+    'got "amqp://me:p@ss/w?rd@broker:5672/jobs"': 'got "amqp://…@broker:5672/jobs"',
+    'nats://s3cret@a:4222 is down': 'nats://…@a:4222 is down',
+    'got "postgres://db/jobs?sslpassword=a@b"': 'got "postgres://…"',
+    'got "https://db/jobs?sig=abc"': 'got "https://db/jobs?…"',
+    'host=db password=hunter2 user=me': 'host=db password=… user=me',
+    [`open '{"token":"hunter22"}'`]: `open '{"token":"…"}'`,
+    'got "-----BEGIN PRIVATE KEY-----\\nMC4CAQ" instead': 'got "-----BEGIN PRIVATE KEY-----…" instead',
+  }
+  for (const [text, redacted] of Object.entries(cases)) t.equal(redact(text), redacted)
+  t.equal(describe('postgres://me:two words@db/jobs'), '"postgres://…@db/jobs"')
+})
+
+t.test('ordinary values are shown', async (t) => {
+  const ordinary = [
+    '/home/me/Projects/AcmeShop/node_modules/@acme/order-service/dist/workers/InvoiceWorker.js',
+    'file:///home/me/node_modules/@acme/shop/index.js:10:5',
+    String.raw`C:\Users\Me\AppData\Local\Temp\telepathine-app-aB3xQz`,
+    '/tmp/telepathine-test-directory-for-something-aB3xQz/data',
+    'orders-api-7d9f8b6c5d-x2x4z.orders-headless.production.svc.cluster.local:1111',
+    'MyVeryLongCamelCaseServiceNameForInvoices2024Export',
+    'ORDERS_EXPORT_QUEUE_production_europe_west_1',
+    'OrderExportJob-550e8400-e29b-41d4-a716-446655440000',
+    createHash('sha256').digest('hex'),
+    newToken(1_800_000_000_000),
+    'user:alice@example.com',
+    'http://127.0.0.1:1111/state/alice@example.com',
+    'postgres://db.example:5432/jobs',
+    'amqp://[user:password@]host[:port][/vhost]',
+    'key=value',
+  ]
+  for (const text of ordinary) t.equal(describe(text), JSON.stringify(text))
+})
+
+t.test('redacting takes linear time', async (t) => {
+  // In quadratic time, any of these would run for hours.
+  for (const part of ['a', 'aB', 'ab:/', 'ab:/c', 'ab://', '-----BEGIN A-----', 'token=', 'ab://c?d', ')', 'A1']) {
+    t.type(redact(`ab://c?d=e ${part.repeat(1e6 / part.length)}`), 'string')
+  }
+})
+
+t.test('where an object or a boolean is expected, an error gives only the length of a longer string', async (t) => {
+  t.throws(() => checkFlag('private', 'open sesame'), { message: /true or false, got a string of 11 characters$/ })
+  t.throws(() => checkFlag('private', 'yes'), { message: /got "yes"$/ })
+  t.throws(() => new OptionReader([]).read('open sesame'), { message: /an object, got a string of 11 characters$/ })
+})
+
+t.test('a system error is printed without the secret, but keeps its code and path', async (t) => {
+  const error = redactError(await readFile(key).catch((thrown: unknown) => thrown))
+  t.notMatch(inspect(error), key)
+  t.equal((error as NodeJS.ErrnoException).path, key)
+  t.match(error, { code: 'ENOENT', message: /open '…'$/ })
+})
+
+t.test("an application's errors stay unchanged", async (t) => {
+  const cause = new Error(`no session ${key}`)
+  t.equal(new CallError('ERR_HANDLER', cause.message, { cause }).message, `no session ${key}`)
+  t.equal(new TelepathineError('ERR_ABORTED', 'aborted', { cause }).cause, cause)
+  t.equal(cause.message, `no session ${key}`)
+})
+
+t.test('no argument or option of a peer or its maps reveals a secret', async (t) => {
+  const { peer, map, counter, presence } = simulatedSubjects
+  const { leaks, tried } = await misplace({ peer, map, counter, presence }, secretsFor(firstSeed))
+  t.same(leaks, [])
+  t.ok(tried.includes('peer.say#2.durationMS'), 'options are discovered')
+})
