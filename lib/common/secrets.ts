@@ -12,13 +12,17 @@ const pemBlock =
   /(-----BEGIN [A-Z\d ]{1,40}-----)[\w\s+/=\\:,%-]+?(?:-----END [A-Z\d ]{1,40}-----|(?![\w\s+/=\\:,%-]))/g
 /** A URL after its scheme, up to the next URL. Resolving it as a path leaves only one slash. */
 const url = /(?<=(\w{2,8}))(:\/\/(?!\/)|:\/(?=[^\s/:]+:))(\S+?)(?=:\/\/|\s|$)/g
-/** `--token=…`, `DB_PASSWORD=…` and `"networkKey": "…"`. A plain `key` is usually the name of an entry. */
-const secretField =
-  /((?:token|secret|passw(?:or)?d|network|(?:api|access|network|private|secret)[_-]?key)(?:=|\\?": ?\[?(?=\\?"))(?:\\?["'])?)[^\s…]\S*/gi
+/** A plain `key` is usually the name of an entry. */
+const secretName = /token|secret|passw(?:or)?d|network|(?:api|access|network|private|secret)[_-]?key/
+const assignment = /(?:=|\\?": ?\[?(?=\\?"))(?:\\?["'])?/
+/** `--token=…`, `DB_PASSWORD=…` and `"networkKey": "…"`. */
+const secretField = new RegExp(`((?:${secretName.source})${assignment.source})[^\\s…]\\S*`, 'gi')
 /** 256 bits take 43 characters in base64. */
 const base64Run = /(?<![\w+/-])[\w+/-]{43,}={0,2}/g
 /** Changes of case that are common in random text and rare in names, even in camel case. */
 const caseChange = /[a-z][\d_-]{0,4}[A-Z](?![a-z]{2})|[A-Z][\d_-]{0,4}[A-Z][a-z]|[A-Z]\d{1,4}[a-z]/g
+/** A key of 128 bits or more, or a hash. Its first digits are enough to identify a hash. */
+const hexValue = /^(\W{0,2}[\da-f]{7})[\da-f]{25,}(\W{0,3})$/i
 /** Matches any text that one of the patterns above would change. */
 const mayHaveSecret = /-----|:\/|=|":|[\w+/-]{43}/
 /** Quotes and punctuation that follow a value in a message. */
@@ -40,8 +44,9 @@ export function redact(text: string): string {
     .replace(base64Run, redactKeys)
 }
 
-/** Redacts a single value. Its end is known, so this also covers a password that contains spaces. */
+/** Redacts a single value. Its end is known, so this also covers a hex key, or a password that contains spaces. */
 export function redactValue(value: string): string {
+  if (hexValue.test(value)) return value.replace(hexValue, '$1…$2')
   const [, scheme, rest] = /^([\w+.-]+:\/\/)(.*)$/s.exec(value) ?? []
   return redact(scheme === undefined || rest === undefined ? value : scheme + redactAfterScheme(scheme, rest))
 }
@@ -76,8 +81,9 @@ export function redactError<T>(error: T, causesLeft = 8): T {
   if (!(error instanceof Error)) return error
   hideSecretProperties(error)
   if (causesLeft > 0) redactError(error.cause, causesLeft - 1)
-  const { message } = error
-  const redacted = redact(String(message))
+  const message: unknown = error.message
+  if (typeof message !== 'string') return error
+  const redacted = redact(message)
   if (redacted === message) return error
   const stack = error.stack?.replace(message, () => redacted)
   Reflect.set(error, 'stack', stack)

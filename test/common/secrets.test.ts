@@ -14,6 +14,7 @@ import { firstSeed, reveals, secretsFor } from '../fixtures/secrets.js'
 import { misplace } from './fixtures/misplace.js'
 import { simulatedSubjects } from './fixtures/simulated-subjects.js'
 
+const hash = createHash('sha256').digest('hex')
 const key = 'q7Zr0-Xk2LmP9vTbYc4HwN8sJdE1uGaF_o5RiKx3BzA'
 
 t.test('a secret is hidden wherever it is in a message, and redacting twice changes nothing', async () => {
@@ -39,7 +40,8 @@ t.test('the text around a secret remains', async (t) => {
     [`got "${key.replace('-', '/').replace('_', '+')}="`]: 'got "…"',
     'got "amqp://me:p@ss/w?rd@broker:5672/jobs"': 'got "amqp://…@broker:5672/jobs"',
     'nats://s3cret@a:4222 is down': 'nats://…@a:4222 is down',
-    'got "postgres://db/jobs?sslpassword=a@b"': 'got "postgres://…"',
+    'got "postgres://db/jobs?sslpassword=a@b"': 'got "postgres://db/jobs?…"',
+    'got "postgres://me:p?w=d@db/jobs"': 'got "postgres://…"',
     'got "https://db/jobs?sig=abc"': 'got "https://db/jobs?…"',
     'host=db password=hunter2 user=me': 'host=db password=… user=me',
     [`open '{"token":"hunter22"}'`]: `open '{"token":"…"}'`,
@@ -59,7 +61,7 @@ t.test('ordinary values are shown', async (t) => {
     'MyVeryLongCamelCaseServiceNameForInvoices2024Export',
     'ORDERS_EXPORT_QUEUE_production_europe_west_1',
     'OrderExportJob-550e8400-e29b-41d4-a716-446655440000',
-    createHash('sha256').digest('hex'),
+    `/var/lib/docker/volumes/${hash}/_data`,
     newToken(1_800_000_000_000),
     'user:alice@example.com',
     'http://127.0.0.1:1111/state/alice@example.com',
@@ -68,6 +70,12 @@ t.test('ordinary values are shown', async (t) => {
     'key=value',
   ]
   for (const text of ordinary) t.equal(describe(text), JSON.stringify(text))
+})
+
+t.test('a rejected hex value is shortened like a Git hash, but hashes in messages remain', async (t) => {
+  t.equal(describe(hash), '"e3b0c44…"')
+  t.equal(describe(`'${hash.slice(0, 32)}'\n`), `"'e3b0c44…'\\n"`)
+  t.equal(redact(`version ${hash} is missing`), `version ${hash} is missing`)
 })
 
 t.test('redacting takes linear time', async (t) => {
