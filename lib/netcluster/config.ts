@@ -98,6 +98,7 @@ export async function readConfig(path: string): Promise<NCConfig> {
  */
 export function checkConfig(config: unknown): ServerSettings {
   if (!isObject(config)) throw refuse('configuration', config, 'an object with the key channels')
+  const given = configKeys.read(config)
   const {
     channels,
     connecttonet = true,
@@ -110,7 +111,7 @@ export function checkConfig(config: unknown): ServerSettings {
     dumpnet = true,
     startcontrol = true,
     socketdir,
-  } = configKeys.read(config)
+  } = given
   if (!isMulticast(addr)) throw refuseKey('addr', addr, 'an IPv4 multicast address, 224.0.0.0 to 239.255.255.255')
   if (listen !== undefined && !isReachable(listen)) {
     throw refuseKey('listen', listen, 'an address host:port that other machines can dial')
@@ -129,8 +130,7 @@ export function checkConfig(config: unknown): ServerSettings {
     socketdir: socketdir === undefined ? undefined : checkText('configuration: socketdir', socketdir),
   })
   // `addr`, `port` and `dumpnet` are left out, because the original's config files list them either way.
-  const given = { seeds: seeds[0], listen, cluster: Reflect.get(config, 'cluster') as unknown, network }
-  for (const [name, value] of Object.entries(given)) {
+  for (const [name, value] of Object.entries({ seeds: seeds[0], listen, cluster: given.cluster, network })) {
     if (!connecttonet && value !== undefined) warnOfIgnored(name, 'while connecttonet is false')
   }
   return settings

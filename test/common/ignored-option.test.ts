@@ -1,5 +1,5 @@
 import { createServer } from 'node:http'
-import t from 'tap'
+import t, { type Test } from 'tap'
 import { defineEntity, Entities, type EntitiesOptions } from '../../lib/entities/index.js'
 import { FileSync } from '../../lib/files/index.js'
 import { Telepathine } from '../../lib/index.js'
@@ -15,25 +15,35 @@ import { socketFolder } from '../netcluster/fixtures/channels.js'
 
 const tls = certificatesOf('one')
 const channels = { control: {} }
-const folder = await socketFolder(t)
 const request = (how: object) => requestSettings(how, 'request', mapperSettings({}))
-const openAndClose = async (url: string, name?: string) => (await openQueue(url, { name })).close()
+
+async function openAndClose(t: Test, name?: string): Promise<void> {
+  const queue = await openQueue(`file:${await socketFolder(t)}/queue`, { name })
+  await queue.close()
+}
+
+async function sync(t: Test, config: object): Promise<void> {
+  const peer = await served(t)
+  await new FileSync(peer, await socketFolder(t), config).close()
+}
 
 async function host(options: EntitiesOptions, hasQueue: boolean): Promise<void> {
   const peer = await new Telepathine(0).start().joined()
   await using queue = hasQueue ? await openQueue('memory:') : undefined
-  const type = defineEntity('room', { state: () => 0, methods: {} })
+  const type = defineEntity('room', { state: () => 0, methods: { get: () => 0 } })
   await new Entities(new Dispatcher(peer, { queue }), type, options).stop()
   await peer.stop({ grace: 0 })
 }
 
+type Use = (t: Test) => unknown
+
 /** Each option with a use that ignores it, and similar uses that are fine. */
-const cases: Readonly<Record<string, readonly [ignored: () => unknown, ...fine: (() => unknown)[]]>> = {
+const cases: Readonly<Record<string, readonly [ignored: Use, ...fine: Use[]]>> = {
   'http.private': [
-    () => served(t, { http: { private: true } }),
-    () => served(t, { http: { private: true, token: 'long-secret' } }),
-    () => served(t, { http: { private: true, path: '/cluster' }, server: createServer() }),
-    () => served(t, { http: true }),
+    (t) => served(t, { http: { private: true } }),
+    (t) => served(t, { http: { private: true, token: 'long-secret' } }),
+    (t) => served(t, { http: { private: true, path: '/cluster' }, server: createServer() }),
+    (t) => served(t, { http: true }),
   ],
   udp: [() => checkOptions({ tls, udp: true }), () => checkOptions({ tls }), () => checkOptions({ udp: true })],
   select: [
@@ -46,7 +56,7 @@ const cases: Readonly<Record<string, readonly [ignored: () => unknown, ...fine: 
     () => enqueueSettings({ attempts: 1 }, 0, 0),
     () => enqueueSettings({ backoff: 5 }, 0, 0),
   ],
-  name: [() => openAndClose(`file:${folder}/queue`, 'a'), () => openAndClose(`file:${folder}/queue`)],
+  name: [(t) => openAndClose(t, 'a'), (t) => openAndClose(t)],
   leaseMS: [
     () => host({ leaseMS: 1_000 }, false),
     () => host({ leaseMS: 1_000 }, true),
@@ -54,7 +64,7 @@ const cases: Readonly<Record<string, readonly [ignored: () => unknown, ...fine: 
   ],
   waitForLease: [() => host({ waitForLease: true }, false), () => host({ waitForLease: true }, true)],
   maxMemoryBytes: [() => host({ maxMemoryBytes: 1_000 }, true), () => host({ maxMemoryBytes: 1_000 }, false)],
-  source: [() => new FileSync(new Telepathine(0), folder, { source: 'a' })],
+  source: [(t) => sync(t, { source: 'a' }), (t) => sync(t, {})],
   selector: [() => request({ target: 'a', selector: () => [] }), () => request({ selector: () => [] })],
   seeds: [
     () => checkConfig({ channels, connecttonet: false, seeds: ['127.0.0.1:1'] }),
@@ -65,9 +75,9 @@ const cases: Readonly<Record<string, readonly [ignored: () => unknown, ...fine: 
 
 for (const [option, [ignored, ...fine]] of Object.entries(cases)) {
   t.test(`${option} causes a warning only if it has no effect`, async (t) => {
-    const warnings = await warningsOf(ignored)
+    const warnings = await warningsOf(() => ignored(t))
     t.equal(warnings.length, 1)
     t.match(warnings[0], `option ${option} has no effect`)
-    for (const use of fine) t.strictSame(await warningsOf(use), [], String(use))
+    for (const use of fine) t.strictSame(await warningsOf(() => use(t)), [], String(use))
   })
 }
