@@ -1,9 +1,12 @@
 import type { PeerPort } from '../../peer/port.js'
-import { shortMessageOf } from '../../peer/health/problems.js'
+import { textOf } from '../../common/warnings.js'
+import { type Finding, shortMessageOf } from '../../peer/health/problems.js'
 import type { Queue } from '../../queue/queue.js'
 
 /** Interval of the probes, and the time that each has. */
 const probeMs = 5_000
+/** How long the problem lasts after a failure. */
+const problemMs = 2.5 * probeMs
 /** No job has this token. */
 const probeToken = 'probe'
 
@@ -15,6 +18,8 @@ export class QueueHealth {
   #cancel: (() => void) | undefined
   /** For how many intervals the probe has had no answer; undefined: none is under way. */
   #overdue: number | undefined
+  /** Whether the current problem was logged only as a missing response. */
+  #lacksCause = false
   #isEnded = false
 
   constructor(port: PeerPort, queue: Queue) {
@@ -26,20 +31,12 @@ export class QueueHealth {
   /** A call of the engine has failed. */
   readonly failed = (error: unknown): void => {
     if (this.#isEnded) return
-    const { url } = this.#queue
-    this.#port.problems.report(
-      {
-        kind: 'queue',
-        subject: '',
-        // further servers and the query may contain a password
-        cause: `the queue ${url.replace(/[,?].*/s, '')} fails`,
-        detail: shortMessageOf(error),
-        remedy: url.startsWith('file:')
-          ? 'check the free space and the permissions of its folder'
-          : 'check that its server runs, has free space, and accepts this peer',
-      },
-      2.5 * probeMs,
-    )
+    const { problems } = this.#port
+    const finding = this.#findingOf(shortMessageOf(error))
+    // A problem is logged once, but an idle worker has no other way to learn why its engine can't reconnect.
+    if (this.#lacksCause && problems.counts.queue > 0) problems.write('warn', textOf(finding))
+    this.#lacksCause = false
+    problems.report(finding, problemMs)
   }
 
   end(): void {
@@ -56,7 +53,7 @@ export class QueueHealth {
     this.#arm()
     if (this.#overdue !== undefined) {
       // after a stall of this process, the answer may wait to be read
-      if (++this.#overdue > 1) this.failed(`no answer for ${(this.#overdue * probeMs) / 1_000} s`)
+      if (++this.#overdue > 1) this.#reportSilence(this.#overdue * probeMs)
       return
     }
     this.#overdue = 0
@@ -64,5 +61,25 @@ export class QueueHealth {
     // RabbitMQ, the engine without records, answers for outcomes from memory. Counts are expensive on JetStream.
     const answer = engine.records === undefined ? engine.depths() : engine.outcome(probeToken)
     void answer.catch(this.failed).finally(() => (this.#overdue = undefined))
+  }
+
+  #reportSilence(ms: number): void {
+    const { problems } = this.#port
+    this.#lacksCause ||= problems.counts.queue === 0
+    problems.report(this.#findingOf(`no answer for ${ms / 1_000} s`), problemMs)
+  }
+
+  #findingOf(detail: string): Finding {
+    const { url } = this.#queue
+    return {
+      kind: 'queue',
+      subject: '',
+      // further servers and the query may contain a password
+      cause: `the queue ${url.replace(/[,?].*/s, '')} fails`,
+      detail,
+      remedy: url.startsWith('file:')
+        ? 'check the free space and the permissions of its folder'
+        : 'check that its server runs, has free space, and accepts this peer',
+    }
   }
 }

@@ -1,4 +1,5 @@
 import t from 'tap'
+import { deferred } from '../../../lib/common/async/wait.js'
 import { Queue } from '../../../lib/queue/queue.js'
 import type { SeedFunction, TelepathineOptions } from '../../../lib/index.js'
 import type { DescriptorShortage, LinkProgress, OpenOptions, TransportHandlers } from '../../../lib/net/transport.js'
@@ -474,9 +475,14 @@ t.test('an idle peer reports a queue that fails or hangs, and its recovery', asy
   engine.outcome = async () => undefined
   await world.run(20_000)
   t.match(log.infos, [/over, .* the queue/])
-  engine.outcome = () => new Promise(() => undefined)
+  const probe = deferred<undefined>()
+  engine.outcome = () => probe.promise
   await world.run(16_000)
   t.match(log.warnings[1], /fails: no answer for 10 s/)
+  probe.reject(new TelepathineError('ERR_QUEUE', 'reconnecting failed: wrong password'))
+  await world.run(30_000)
+  t.equal(log.warnings.length, 3, 'the cause is logged once it is known, and only once')
+  t.match(log.warnings[2], /the queue memory: fails: reconnecting failed: wrong password; check/)
   await world.settle(work.stop())
   await world.stop()
 })
