@@ -17,7 +17,14 @@ import { Routes } from './client/routes.js'
 import { callOwner, listKeys } from './client/stored-states.js'
 import { type Definition, definitionOf } from './definition.js'
 import { EntityHost, type HostSetup } from './host/host.js'
-import { callLimits, checkKey, entitiesSettings, keysSettings, listenSettings, warnOfOtherStore } from './options.js'
+import {
+  callLimits,
+  checkKey,
+  entitiesSettings,
+  keysSettings,
+  listenSettings,
+  warnOfIgnoredOptions,
+} from './options.js'
 import { Placement } from './placement.js'
 import type {
   EntitiesOptions,
@@ -86,7 +93,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     }
     const engine = settings.isHost ? router.durable?.engine : undefined
     const values = engine && need(engine, 'values', 'a host of entities')
-    if (settings.isHost) warnOfOtherStore(options, values !== undefined)
+    warnOfIgnoredOptions(options, values !== undefined)
     // Without a queue, a state moves to its next host inside a call, so it must fit the payload limit.
     if (values === undefined)
       settings.stateBytesMax = Math.min(settings.stateBytesMax, parts.settings.maxPayloadBytes >> 2)

@@ -39,9 +39,13 @@ export function entitiesSettings(given: EntitiesOptions) {
   }
 }
 
-/** Warns about a host's options that apply only to the other way of storing state. */
-export function warnOfOtherStore(given: EntitiesOptions, hasQueue: boolean): void {
-  const options = entitiesOptions.read(given)
+/** Warns about options that apply only to a host, or only to the other way of storing state. */
+export function warnOfIgnoredOptions(given: EntitiesOptions, hasQueue: boolean): void {
+  const { host, ...options } = entitiesOptions.read(given)
+  if (host === false) {
+    for (const option of Object.keys(options)) warnOfIgnored(option, 'with host: false')
+    return
+  }
   if (hasQueue) {
     if (options.maxMemoryBytes !== undefined) warnOfIgnored('maxMemoryBytes', 'with a queue, which stores the state')
     return

@@ -224,6 +224,7 @@ export function callSettings(options: CallOptions | undefined): CallSettings {
     throw new TelepathineError('ERR_OPTION', 'probe must be without target, key, and select other than p2c')
   }
   if (target !== undefined && typeof target !== 'string') throw refuse('target', target, 'the name of a peer')
+  if (target !== undefined && typeof select === 'string' && select !== 'all') warnOfIgnored('select', 'with target')
   checkSignal(signal)
   return {
     select: select === undefined ? undefined : checkSelect(select),

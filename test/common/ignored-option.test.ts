@@ -6,8 +6,8 @@ import { Telepathine } from '../../lib/index.js'
 import { mapperSettings, requestSettings } from '../../lib/nanite/options.js'
 import { checkConfig } from '../../lib/netcluster/config.js'
 import { checkOptions } from '../../lib/peer/option-checks.js'
-import { Dispatcher, openQueue } from '../../lib/work/index.js'
-import { enqueueSettings, gatherSettings } from '../../lib/work/options.js'
+import { Dispatcher, openQueue, type Select } from '../../lib/work/index.js'
+import { callSettings, enqueueSettings, gatherSettings } from '../../lib/work/options.js'
 import { certificatesOf } from '../fixtures/tls.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { served } from '../http/fixtures/ask.js'
@@ -57,10 +57,11 @@ const cases: Readonly<Record<string, readonly [ignored: Use, ...fine: Use[]]>> =
     () => enqueueSettings({ backoff: 5 }, 0, 0),
   ],
   name: [(t) => openAndClose(t, 'a'), (t) => openAndClose(t)],
-  leaseMS: [
-    () => host({ leaseMS: 1_000 }, false),
-    () => host({ leaseMS: 1_000 }, true),
-    () => host({ leaseMS: 1_000, host: false }, false),
+  leaseMS: [() => host({ leaseMS: 1_000 }, false), () => host({ leaseMS: 1_000 }, true)],
+  maxOpen: [
+    () => host({ maxOpen: 10, host: false }, false),
+    () => host({ maxOpen: 10 }, false),
+    () => host({ host: false }, false),
   ],
   waitForLease: [() => host({ waitForLease: true }, false), () => host({ waitForLease: true }, true)],
   maxMemoryBytes: [() => host({ maxMemoryBytes: 1_000 }, true), () => host({ maxMemoryBytes: 1_000 }, false)],
@@ -81,3 +82,9 @@ for (const [option, [ignored, ...fine]] of Object.entries(cases)) {
     for (const use of fine) t.strictSame(await warningsOf(() => use(t)), [], String(use))
   })
 }
+
+t.test('with target, select causes a warning only if it is a load balancing strategy', async (t) => {
+  const warningsFor = (select: Select) => warningsOf(() => callSettings({ target: 'a', select }))
+  for (const select of ['all', { key: 'a' }, () => []] as const) t.strictSame(await warningsFor(select), [])
+  t.match(await warningsFor('random'), ['option select has no effect with target'])
+})

@@ -88,6 +88,9 @@ export function queue(program: Command): void {
       const { retry, discard, outcome, job, json } = options
       if (options.discardAll) return discardAll(address, name, options)
       if ((options.before ?? options.dryRun) !== undefined) throw new Error('--before and --dry-run need --discard-all')
+      if (name !== undefined && (job ?? retry ?? discard ?? outcome) !== undefined) {
+        warn('the job name has no effect with a token, which identifies the job')
+      }
       if (job !== undefined) {
         await needOnCall(client, '--job')
         const found = await client.ask(
