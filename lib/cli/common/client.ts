@@ -39,10 +39,15 @@ export class PeerClient {
   readonly #address: PeerAddress
   readonly #token: string | undefined
   readonly #silenceMs: number
+  readonly #uploadSilenceMs: number
 
-  /** @param silenceMs time without traffic after which a request fails; a stream that has begun may be silent */
-  constructor(address: PeerAddress, token: string | undefined, silenceMs: number) {
+  /**
+   * @param silenceMs time without traffic after which a request fails; a stream that has begun may be silent
+   * @param uploadSilenceMs the same limit for an upload
+   */
+  constructor(address: PeerAddress, token: string | undefined, silenceMs: number, uploadSilenceMs = silenceMs) {
     this.#silenceMs = silenceMs
+    this.#uploadSilenceMs = uploadSilenceMs
     this.#address = address
     this.#token = token
   }
@@ -90,6 +95,7 @@ export class PeerClient {
     // a refusal then arrives before the whole body is sent
     const isLarge = (upload?.bytes ?? body?.length ?? 0) > askFirstBytes
     const { host, port, path: root = '' } = this.#address
+    const silenceMs = upload ? this.#uploadSilenceMs : this.#silenceMs
     // loaded now, because the help needs none
     const sent = process.getBuiltinModule('node:http').request({
       host,
@@ -97,7 +103,7 @@ export class PeerClient {
       path: `${root}${path}`,
       method: question.method ?? 'GET',
       agent: false,
-      timeout: this.#silenceMs,
+      timeout: silenceMs,
       headers: {
         ...question.headers,
         ...(this.#token !== undefined && { authorization: `Bearer ${this.#token}` }),
@@ -108,7 +114,7 @@ export class PeerClient {
       ...(signal && { signal }),
     })
     let answer: IncomingMessage | undefined
-    sent.on('timeout', () => (answer ?? sent).destroy(this.#silent(answer !== undefined)))
+    sent.on('timeout', () => (answer ?? sent).destroy(this.#silent(answer !== undefined, silenceMs)))
     const answered = answerTo(sent)
     const send = (): void => {
       if (upload) void pipeline(upload.from, sent).catch(() => undefined)
@@ -131,8 +137,8 @@ export class PeerClient {
     throw this.#refused(statusCode, await textOf(answer))
   }
 
-  #silent(hasBegun: boolean): Error {
-    const what = `${hasBegun ? `${this.name}: the response stalled` : 'no response'} for ${this.#silenceMs / 1_000} s`
+  #silent(hasBegun: boolean, silenceMs: number): Error {
+    const what = `${hasBegun ? `${this.name}: the response stalled` : 'no response'} for ${silenceMs / 1_000} s`
     return new Error(
       `${what}: the peer may be stalled or blocked by a firewall; increase --answer-timeout to wait longer`,
     )

@@ -27,14 +27,16 @@ export function followCommand(program: Command, { name, description, of, show }:
       const client = clientFor(address, options)
       const interrupted = interruption()
       let left = options.count ?? Infinity
+      let hasWaited = false
       try {
         const path = `/events?${name}=${encodeURIComponent(pattern)}`
         for await (const line of client.follow(path, { signal: interrupted })) {
           // While this loop waits, the peer buffers events up to its own limit, and then counts those that it drops.
-          await waitForReader(interrupted)
+          if (await waitForReader(interrupted)) hasWaited = true
           if (line.type === 'end') throw new Error(`${client.name} has stopped`)
           if (line.type === 'missed') {
             warn(`${String(line['count'])} missed, because this command reads too slowly`)
+            if (hasWaited) process.exitCode = 1
             continue
           }
           if (options.json) printJSON(withoutType(line))

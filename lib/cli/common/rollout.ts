@@ -2,8 +2,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import type { AppInfo } from '../../apps/index.js'
 import type { PeerAddress } from './arguments.js'
-import { type AskOptions, clientFor } from './ask.js'
-import type { PeerClient } from './client.js'
+import type { AskOptions } from './ask.js'
+import { PeerClient } from './client.js'
 import { plain, print, type Progress } from './output.js'
 
 const pollMs = 150
@@ -31,10 +31,15 @@ export interface Rollout {
   readonly complete: boolean
 }
 
-/** Creates the client for `start` or `stop`. It gives up after `--timeout`, unless `--answer-timeout` extends that. */
+/**
+ * Creates the client for `start` or `stop`. It gives up after `--timeout`, unless `--answer-timeout` extends that. An
+ * upload always gets both, because it seems stalled while a slow link drains the send buffer or the peer unpacks it.
+ */
 export function rolloutClient(address: PeerAddress, command: Command): PeerClient {
   const isExtended = command.getOptionValueSource('answerTimeout') !== 'default'
-  return clientFor(address, { ...command.opts<AskOptions>(), ...(!isExtended && { answerTimeout: 0 }) })
+  const { token, timeout = 0, answerTimeout = 0 } = command.opts<AskOptions>()
+  const extendedMs = (timeout + answerTimeout) * 1_000
+  return new PeerClient(address, token, isExtended ? extendedMs : timeout * 1_000, extendedMs)
 }
 
 /**

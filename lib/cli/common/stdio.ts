@@ -51,12 +51,12 @@ export function flushOutput(): Promise<unknown> {
   })
 }
 
-/** Applies backpressure: waits for the reader if the backlog of stdout or stderr has reached its limit. */
-export async function waitForReader(signal: AbortSignal): Promise<void> {
-  for (const stream of [process.stdout, process.stderr]) {
-    // Write errors are left to `handleOutputErrors`.
-    if (stream.writableLength >= streamBacklogMax) await once(stream, 'drain', { signal }).catch(() => undefined)
-  }
+/** Applies backpressure: waits for the reader if stdout or stderr has a full backlog. Resolves to whether it waited. */
+export async function waitForReader(signal: AbortSignal): Promise<boolean> {
+  const full = [process.stdout, process.stderr].filter((stream) => stream.writableLength >= streamBacklogMax)
+  // Write errors are left to `handleOutputErrors`.
+  await Promise.allSettled(full.map((stream) => once(stream, 'drain', { signal })))
+  return full.length > 0
 }
 
 /** Reports an exit that can't wait for the command to finish or for its output to be read. */
@@ -75,6 +75,10 @@ export function unblockTerminal(): void {
     const { _handle: handle } = stream as { _handle?: { fd?: number; setBlocking?(isBlocking: boolean): void } }
     // Unless libuv has reopened the terminal, the mode would also change for the other processes that use it.
     if (stream.isTTY && (handle?.fd ?? 0) > 2) handle?.setBlocking?.(false)
+  }
+  // With separate buffers, an error message could overtake the output on the same terminal.
+  if (process.stdout.isTTY && process.stderr.isTTY && fstatSync(1).rdev === fstatSync(2).rdev) {
+    process.stderr.write = process.stdout.write.bind(process.stdout)
   }
 }
 

@@ -2,7 +2,10 @@ import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { Readable } from 'node:stream'
+import { Command } from 'commander'
 import t, { type Test } from 'tap'
+import { rolloutClient } from '../../../lib/cli/common/rollout.js'
 import { deferred } from '../../../lib/common/async/wait.js'
 import { Actor, Agent } from '../../../lib/nanite/index.js'
 import { fileMs } from '../../fixtures/limits.js'
@@ -76,6 +79,19 @@ print(child.wait())`
   t.ok(await script.prints((lines) => lines.includes('1')))
 })
 
+t.test('on a terminal, an error follows the output that preceded it', python, async (t) => {
+  const address = await mockPeer(t, (_, response) => response.end(eventLine))
+  const driver = `import os, pty, subprocess, sys
+terminal, output = pty.openpty()
+child = subprocess.Popen(sys.argv[1:], stdout=output, stderr=output)
+text = b''
+while b'has stopped' not in text: text += os.read(terminal, 256)
+print('printed', text.count(b'x'), child.kill())`
+  const script = new Script(t, main, ['hear', address], {}, ['python3', '-c', driver])
+  await script.ended
+  t.match(script.stdout, `printed ${value.length} `)
+})
+
 t.test('hear applies backpressure, and accounts for every event', posix, async (t) => {
   const peer = await served(t)
   const script = new Script(t, main, ['hear', peer.name])
@@ -95,7 +111,7 @@ t.test('hear applies backpressure, and accounts for every event', posix, async (
   const missed = (): number => [...script.stderr.matchAll(/(\d+) missed/g)].reduce((sum, [, n]) => sum + Number(n), 0)
   await until(() => Math.floor(printed / value.length) + missed() === count)
   t.ok(printed < (count * value.length) / 2)
-  t.equal(await terminate(script), 0)
+  t.equal(await terminate(script), 1)
 })
 
 t.test('a command that fails still gives a slow reader all of its output', posix, async (t) => {
@@ -134,6 +150,15 @@ t.test('--answer-timeout does not extend the wait for a rollout', async (t) => {
   const { address } = await stallingPeer(t, 'GET /apps/a/b')
   const script = new Script(t, main, ['stop', address, 'a/b', '--timeout', '1', '--answer-timeout', '3600'])
   t.ok(await script.prints(() => /not done after 1 s: \S+ does not respond/.test(script.stderr)))
+})
+
+t.test('an upload gets --answer-timeout in addition to --timeout', async (t) => {
+  const port = Number((await stallingPeer(t, 'POST /deploy')).address.slice(1))
+  const command = new Command().setOptionValue('timeout', 0.1).setOptionValueWithSource('answerTimeout', 0.4, 'default')
+  const client = rolloutClient({ name: 'peer', host: '127.0.0.1', port }, command)
+  const upload = { type: 'text/plain', bytes: 1, from: Readable.from(['a']) }
+  await t.rejects(client.ask('/deploy', { method: 'POST', upload }), /no response for 0.5 s/)
+  await t.rejects(client.ask('/deploy', { method: 'POST' }), /no response for 0.1 s/)
 })
 
 t.test('send --wait prints the token if it is interrupted while the job is stored', posix, async (t) => {
