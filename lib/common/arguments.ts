@@ -1,5 +1,5 @@
 import { type ErrorCode, TelepathineError } from './errors.js'
-import { redactValue, secretLengthMin } from './secrets.js'
+import { redactError, redactValue, secretLengthMin } from './secrets.js'
 
 /** The error for an argument that breaks its rule, as in `port must be an integer from 0 to 65535, got 70000`. */
 export function refuse(
@@ -10,7 +10,15 @@ export function refuse(
   options?: { cause?: unknown },
 ): TelepathineError {
   const got = /^(an object|true or false)/.test(rule) ? describeMisplaced(value) : describe(value)
-  return new TelepathineError(code, `${name} must be ${rule}, got ${got}`, options)
+  return redactedError(code, `${name} must be ${rule}, got ${got}`, options)
+}
+
+/**
+ * Creates an error that quotes a path, a name or other input, which may be a misplaced secret. Its cause is redacted
+ * too. The constructor can't do this, because applications create errors with it.
+ */
+export function redactedError(code: ErrorCode, message: string, options?: { cause?: unknown }): TelepathineError {
+  return redactError(new TelepathineError(code, message, options))
 }
 
 /** A refused value for an error message: recognisable, short, and without secrets. */

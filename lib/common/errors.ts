@@ -1,5 +1,3 @@
-import { redact, redactError } from './secrets.js'
-
 /**
  * Every code that a {@link TelepathineError} can have. System errors, such as `EADDRINUSE` and `EACCES`, keep their own
  * codes.
@@ -37,16 +35,8 @@ export class TelepathineError extends Error {
   readonly code: ErrorCode
 
   constructor(code: ErrorCode, message: string, options?: { cause?: unknown }) {
-    // A handler's message belongs to the application, which may parse it.
-    super(code === 'ERR_HANDLER' || typeof message !== 'string' ? message : redact(message), options)
-    if (isOwnCause(code, options?.cause)) redactError(options?.cause)
+    super(message, options)
     this.name = code === 'ERR_ABORTED' ? 'AbortError' : 'TelepathineError'
     this.code = code
   }
-}
-
-/** Whether a cause comes from the system or a dependency. Abort reasons and handler errors must stay unchanged. */
-function isOwnCause(code: ErrorCode, cause: unknown): boolean {
-  if (code === 'ERR_OPTION' || code === 'ERR_QUEUE') return true
-  return code !== 'ERR_HANDLER' && code !== 'ERR_ABORTED' && cause instanceof Error && 'syscall' in cause
 }

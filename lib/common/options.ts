@@ -1,5 +1,5 @@
-import { describe, describeMisplaced, excerpt, refuse } from './arguments.js'
-import { TelepathineError } from './errors.js'
+import { describe, describeMisplaced, excerpt, redactedError, refuse } from './arguments.js'
+import type { TelepathineError } from './errors.js'
 import { warnOnce } from './warnings.js'
 
 /** Options after their defaults were added. */
@@ -98,7 +98,7 @@ export class OptionReader<T extends object> {
 
   #error(message: string): TelepathineError {
     const { source } = this.#rules
-    return new TelepathineError('ERR_OPTION', source === undefined ? message : `${source}: ${message}`)
+    return redactedError('ERR_OPTION', source === undefined ? message : `${source}: ${message}`)
   }
 
   #full(name: string): string {

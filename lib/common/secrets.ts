@@ -23,7 +23,9 @@ const base64Run = /(?<![\w+/-])[\w+/-]{43,}={0,2}/g
 const caseChange = /[a-z][\d_-]{0,4}[A-Z](?![a-z]{2})|[A-Z][\d_-]{0,4}[A-Z][a-z]|[A-Z]\d{1,4}[a-z]/g
 /** A key of 128 bits or more, or a hash. Its first digits are enough to identify a hash. */
 const hexValue = /^(\W{0,2}[\da-f]{7})[\da-f]{25,}(\W{0,3})$/i
-/** Matches any text that one of the patterns above would change. */
+/** The login in `user:password@host:port`. Without a port, it can't be told from a key such as `user:<email>`. */
+const bareLogin = /^[^\s/:@]+:(?!\/\/)\S+(?=@[\w.-]+:\d+(?:\/|$))/
+/** Matches any text that {@link redact} would change. */
 const mayHaveSecret = /-----|:\/|=|":|[\w+/-]{43}/
 /** Quotes and punctuation that follow a value in a message. */
 const closingCharacters = `"'\\)]},;:`
@@ -48,7 +50,11 @@ export function redact(text: string): string {
 export function redactValue(value: string): string {
   if (hexValue.test(value)) return value.replace(hexValue, '$1…$2')
   const [, scheme, rest] = /^([\w+.-]+:\/\/)(.*)$/s.exec(value) ?? []
-  return redact(scheme === undefined || rest === undefined ? value : scheme + redactAfterScheme(scheme, rest))
+  return redact(
+    scheme === undefined || rest === undefined
+      ? value.replace(bareLogin, '…')
+      : scheme + redactAfterScheme(scheme, rest),
+  )
 }
 
 /** Hides `secret` in all later errors and warnings of this process. */
@@ -97,7 +103,7 @@ export function throwRedacted(error: unknown): never {
 }
 
 /** Keeps properties such as `path` from being printed with an error if they contain a secret. They remain readable. */
-export function hideSecretProperties(error: Error): void {
+function hideSecretProperties(error: Error): void {
   for (const [name, value] of Object.entries(error)) {
     if (typeof value === 'string' && redact(value) !== value) Reflect.defineProperty(error, name, { enumerable: false })
   }

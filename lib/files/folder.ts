@@ -14,6 +14,7 @@ import {
 } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { createDurable } from '../common/disk/durable-file.js'
+import { redactedError } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 import { FolderModes } from './folder-modes.js'
 import { type Home, homeOf, isSameFolder } from './home.js'
@@ -297,7 +298,7 @@ export class Folder {
 
   #path(name: string): string {
     const fault = nameFault(name)
-    if (fault) throw new TelepathineError('ERR_KEY', `the file name ${JSON.stringify(name)} ${fault}`)
+    if (fault) throw redactedError('ERR_KEY', `the file name ${JSON.stringify(name)} ${fault}`)
     return join(this.#root, ...name.split('/'))
   }
 

@@ -1,5 +1,6 @@
 import { join, relative, sep } from 'node:path'
 import type { Telepathine } from '../telepathine.js'
+import { redactedError } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 import { portOf, type PeerPort } from '../peer/port.js'
 import { readWhole, usualMode, type FileOnDisk } from './folder.js'
@@ -137,7 +138,7 @@ export class FileInput extends FileShare {
     const path = await watch.locate(name)
     const file = path === undefined ? undefined : await readWhole(path, name, this.#config.maxFileSize)
     const fault = file && nameFault(name)
-    if (fault) throw new TelepathineError('ERR_KEY', `${JSON.stringify(name)} is not shared: the name ${fault}`)
+    if (fault) throw redactedError('ERR_KEY', `${JSON.stringify(name)} is not shared: the name ${fault}`)
     if (!file || path === undefined) return undefined
     const real = relative(watch.root, path).split(sep).join('/')
     return real === name ? file : behindFolders(file, modesAbove(watch.root, real).slice(1))

@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import type { Telepathine } from '../telepathine.js'
+import { redactedError } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 import { warnOfIgnored } from '../common/ignored-option.js'
 import { portOf } from '../peer/port.js'
@@ -210,7 +211,7 @@ export class FileSync extends FileShare {
     // a change of the membership does not read every file again
     if (name.startsWith(taskPrefix)) return this.#chooseSharer(name.slice(taskPrefix.length), folder, bases)
     const fault = nameFault(name)
-    if (fault) throw new TelepathineError('ERR_KEY', `${JSON.stringify(name)} is not synced: the name ${fault}`)
+    if (fault) throw redactedError('ERR_KEY', `${JSON.stringify(name)} is not synced: the name ${fault}`)
     const sighting = await this.#look(name, folder, bases)
     if (!sighting) return this.queue.add(name)
     const { base, disk, file, remote } = sighting

@@ -129,5 +129,7 @@ export function parseSeed(seed: unknown): string {
 
 /** The seeds in a string with commas, as an environment variable has them. Empty items are left out. */
 export function splitSeeds(text: string): string[] {
+  // No seed has a login. A part of one would no longer be recognized, so its error would show the password.
+  if (text.replaceAll(/\[[^[\]]*\]/g, '').includes('@')) return [text]
   return text.split(',').filter((seed) => seed.trim() !== '')
 }

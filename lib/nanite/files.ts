@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { basename, resolve } from 'node:path'
-import { refuse } from '../common/arguments.js'
+import { redactedError, refuse } from '../common/arguments.js'
 import { Folder } from '../files/folder.js'
 import { nameFault } from '../files/name.js'
 import { TelepathineError } from '../common/errors.js'
@@ -274,7 +274,7 @@ function serviceOf(domain: unknown): string {
 function checkDestination(destination: unknown): string {
   const fault = typeof destination === 'string' ? nameFault(destination) : 'is none'
   if (fault === undefined) return destination as string
-  throw new TelepathineError('ERR_KEY', `destination ${JSON.stringify(destination)}: the name ${fault}`)
+  throw redactedError('ERR_KEY', `destination ${JSON.stringify(destination)}: the name ${fault}`)
 }
 
 /** The mode for copies of a file that not all users may read; otherwise undefined. A copy is never a program. */

@@ -4,7 +4,8 @@ import { connect, type Server } from 'node:net'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isMainThread } from 'node:worker_threads'
-import { TelepathineError } from '../common/errors.js'
+import { redactedError } from '../common/arguments.js'
+import type { TelepathineError } from '../common/errors.js'
 import { defaultSocketDir } from './names.js'
 
 /** Opening the sockets takes far less time. An older lock belongs to a process that died. */
@@ -137,5 +138,5 @@ async function acquire(lock: string): Promise<void> {
 }
 
 function denied(message: string): TelepathineError {
-  return new TelepathineError('ERR_DENIED', message)
+  return redactedError('ERR_DENIED', message)
 }

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { tmpdir, userInfo } from 'node:os'
 import { join, resolve } from 'node:path'
-import { TelepathineError } from '../common/errors.js'
+import { redactedError } from '../common/arguments.js'
 
 /** The channel for requests to a server. */
 export const controlChannel = 'control'
@@ -45,7 +45,7 @@ export function socketPath(dir: string | undefined, channel: string): string {
   const bytes = Buffer.byteLength(path)
   if (bytes > socketPathBytesMax) {
     const rule = `at most ${socketPathBytesMax} bytes; choose a shorter socketdir`
-    throw new TelepathineError('ERR_OPTION', `path of a socket must have ${rule}, got ${bytes}: ${path}`)
+    throw redactedError('ERR_OPTION', `path of a socket must have ${rule}, got ${bytes}: ${path}`)
   }
   return path
 }

@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events'
 import { outsideRequest } from '../common/async/context.js'
 import { toError } from '../common/thrown.js'
 import { createDebug } from '../common/debug.js'
-import { describe } from '../common/arguments.js'
+import { describe, redactedError } from '../common/arguments.js'
 import { systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import { parseSeed } from '../host/seed-addresses.js'
@@ -70,7 +70,7 @@ export class Servent extends EventEmitter {
     const options = givenOptions(rest)
     if (peer !== undefined && Object.keys(options).length > 0) {
       const others = Object.keys(options).join(', ')
-      throw new TelepathineError('ERR_OPTION', `peer must be the only option, got ${others} as well`)
+      throw redactedError('ERR_OPTION', `peer must be the only option, got ${others} as well`)
     }
     checkOptions(rest)
     this.#options = options
@@ -115,7 +115,7 @@ export class Servent extends EventEmitter {
     if (this.#mesh !== undefined) throw new TelepathineError('ERR_BUSY', 'already listening; call close() first')
     const given = this.#givenPeer
     if (given !== undefined && ![0, given.port].includes(parsePort(port))) {
-      throw new TelepathineError('ERR_PORT', `port must be that of the peer, ${given.port}, got ${port}`)
+      throw redactedError('ERR_PORT', `port must be that of the peer, ${given.port}, got ${port}`)
     }
     const mesh = new ServentMesh(given ?? this.#createTelepathine(port, host), this.#meshHandlers)
     if (callback !== undefined) this.once('listening', callback)

@@ -1,5 +1,5 @@
 import { TelepathineError, type ErrorCode } from '../common/errors.js'
-import { hideSecretProperties } from '../common/secrets.js'
+import { redactError } from '../common/secrets.js'
 import { Refusal } from './wire/frame.js'
 import type { ErrorRecord } from './wire/error-record.js'
 
@@ -29,8 +29,6 @@ export class CallError extends TelepathineError {
     this.peer = details.peer
     this.maybeExecuted = details.maybeExecuted ?? false
     this.retryAfterMs = details.retryAfterMs
-    // `peer` can be the caller's `target` option.
-    if (code === 'ERR_NO_WORKER') hideSecretProperties(this)
   }
 
   /** The `data` property of the handler's error, or the `issues` for an invalid input. Otherwise, `undefined`. */
@@ -110,5 +108,5 @@ export function noWorker(
 ): CallError {
   const who = target === undefined ? 'no live peer serves' : `${target} is not alive or does not serve`
   const condition = tags === undefined ? '' : ' with these tags'
-  return new CallError('ERR_NO_WORKER', `${who} ${JSON.stringify(service)}${condition}`, { peer: target })
+  return redactError(new CallError('ERR_NO_WORKER', `${who} ${JSON.stringify(service)}${condition}`, { peer: target }))
 }

@@ -7,6 +7,8 @@ import { describe } from '../../lib/common/arguments.js'
 import { TelepathineError } from '../../lib/common/errors.js'
 import { checkFlag, OptionReader } from '../../lib/common/options.js'
 import { redact, redactError } from '../../lib/common/secrets.js'
+import { splitSeeds } from '../../lib/host/seed-addresses.js'
+import { Telepathine } from '../../lib/index.js'
 import { CallError } from '../../lib/work/index.js'
 import { newToken } from '../../lib/work/jobs/token.js'
 import { holds } from '../fixtures/holds.js'
@@ -49,6 +51,14 @@ t.test('the text around a secret remains', async (t) => {
   }
   for (const [text, redacted] of Object.entries(cases)) t.equal(redact(text), redacted)
   t.equal(describe('postgres://me:two words@db/jobs'), '"postgres://…@db/jobs"')
+})
+
+t.test('a login in an address is hidden, even without a scheme or with a comma', async (t) => {
+  t.equal(describe('me:hunter2@db:5432/jobs'), '"…@db:5432/jobs"')
+  for (const seeds of ['amqp://me:hunter,2@broker', '[::1]:1,amqp://me:hunter,2@broker', 'me:hunter,2@broker:5672']) {
+    t.throws(() => new Telepathine(0, seeds), { code: 'ERR_ADDRESS', message: /^(?!.*hunter).*…@broker/ }, seeds)
+  }
+  t.strictSame(splitSeeds('[fe80::1%veth@if2]:1,a:1'), ['[fe80::1%veth@if2]:1', 'a:1'])
 })
 
 t.test('ordinary values are shown', async (t) => {
@@ -103,6 +113,10 @@ t.test("an application's errors stay unchanged", async (t) => {
   t.equal(new CallError('ERR_HANDLER', cause.message, { cause }).message, `no session ${key}`)
   t.equal(new TelepathineError('ERR_ABORTED', 'aborted', { cause }).cause, cause)
   t.equal(cause.message, `no session ${key}`)
+  for (const code of ['ERR_DENIED', 'ERR_OPTION', 'ERR_NO_WORKER'] as const) {
+    t.equal(new TelepathineError(code, cause.message, { cause }).message, `no session ${key}`, code)
+    t.equal(new CallError(code, cause.message, { cause }).message, `no session ${key}`, code)
+  }
 })
 
 t.test('no argument or option of a peer or its maps reveals a secret', async (t) => {

@@ -1,7 +1,7 @@
 import { realpath, stat } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { TelepathineError } from '../../common/errors.js'
-import { refuse } from '../../common/arguments.js'
+import { redactedError, refuse } from '../../common/arguments.js'
 import { checkChoice, checkInteger, OptionReader } from '../../common/options.js'
 import { readSettings } from '../../common/disk/settings.js'
 
@@ -77,20 +77,20 @@ export async function findApp(name: string, folder: string, version?: number): P
     if (!file.startsWith(home + sep)) break
     return { name, file, folder: home, config: await readConfig(home), version }
   }
-  throw new TelepathineError('ERR_KEY', `${folder} must contain ${worker}, ${worker}.js, .cjs or .mjs`)
+  throw redactedError('ERR_KEY', `${folder} must contain ${worker}, ${worker}.js, .cjs or .mjs`)
 }
 
 async function readConfig(folder: string): Promise<AppConfig> {
   const path = join(folder, 'package.json')
   const found = await stat(path).catch(() => undefined)
   if (!found) return checkConfig({})
-  if (found.size > packageBytesMax) throw new TelepathineError('ERR_OPTION', `${path} is too large`)
+  if (found.size > packageBytesMax) throw redactedError('ERR_OPTION', `${path} is too large`)
   try {
     const part = (content: unknown): unknown => (content as { telepathine?: unknown }).telepathine
     return checkConfig((await readSettings(path, part)) ?? {})
   } catch (error) {
     if (error instanceof TelepathineError) throw error
-    throw new TelepathineError('ERR_OPTION', `${path} cannot be read: ${(error as Error).message}`, { cause: error })
+    throw redactedError('ERR_OPTION', `${path} cannot be read: ${(error as Error).message}`, { cause: error })
   }
 }
 

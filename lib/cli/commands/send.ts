@@ -160,5 +160,6 @@ function finish(line: Readonly<Record<string, unknown>>): void {
     return
   }
   const error = line['error'] as { code?: string; message?: string } | undefined
-  throw new Error(`${error?.code ?? 'failed'}: ${error?.message ?? 'the worker gave no reason'}`)
+  const message = `${error?.code ?? 'failed'}: ${error?.message ?? 'the worker gave no reason'}`
+  throw Object.assign(new Error(message), { code: error?.code })
 }

@@ -33,7 +33,12 @@ export function print(line: string): void {
 
 /** Prints an error message on stderr. */
 export function warn(message: string): void {
-  process.stderr.write(`telepathine: ${plain(redactRegistered(message))}\n`)
+  warnVerbatim(redactRegistered(message))
+}
+
+/** Prints a message that belongs to the application, so it isn't redacted. */
+export function warnVerbatim(message: string): void {
+  process.stderr.write(`telepathine: ${plain(message)}\n`)
 }
 
 /** Keeps Node.js from printing the losses that {@link logger} prints too. */

@@ -1,5 +1,6 @@
 import { isUtf8 } from 'node:buffer'
 import * as json5 from 'json5'
+import { redactedError } from '../arguments.js'
 import { TelepathineError } from '../errors.js'
 import { decodeUTF16, readBytes } from './text-files.js'
 import { asMeant } from './literals.js'
@@ -32,7 +33,7 @@ export async function readSettings(path: string, part = (content: unknown): unkn
 
 function parse(given: string, path: string): unknown {
   const text = asMeant(given, (line, note) => warnOnce(`${path} ${note}`, `${path}, line ${line}: ${note}`))
-  if (text.trim() === '') throw new TelepathineError('ERR_OPTION', `${path} must hold an object, got nothing`)
+  if (text.trim() === '') throw redactedError('ERR_OPTION', `${path} must hold an object, got nothing`)
   try {
     return JSON.parse(text)
   } catch {
@@ -44,7 +45,7 @@ function parse(given: string, path: string): unknown {
   } catch (error) {
     const why = (error as Error).message.replace(/^JSON5: /, '')
     const hint = /\\"\s*(?:[,}\]]|$)/m.test(given) ? String.raw`; write a backslash before a closing quote as \\` : ''
-    throw new TelepathineError('ERR_OPTION', `${path}: ${why}${hint}`, { cause: error })
+    throw redactedError('ERR_OPTION', `${path}: ${why}${hint}`, { cause: error })
   }
 }
 

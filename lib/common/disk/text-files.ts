@@ -1,5 +1,5 @@
 import { createReadStream } from 'node:fs'
-import { TelepathineError } from '../errors.js'
+import { redactedError } from '../arguments.js'
 import { secretLengthMin } from '../secrets.js'
 
 /** Largest file that is read. */
@@ -54,7 +54,7 @@ export async function readBytes(path: string): Promise<Buffer> {
   for await (const chunk of createReadStream(path, { end: bytesMax }) as AsyncIterable<Buffer>) chunks.push(chunk)
   const bytes = Buffer.concat(chunks)
   if (bytes.length <= bytesMax) return bytes
-  throw new TelepathineError('ERR_OPTION', `${path} must have at most ${bytesMax} bytes`)
+  throw redactedError('ERR_OPTION', `${path} must have at most ${bytesMax} bytes`)
 }
 
 /** Decodes UTF-16; undefined for other bytes. Such a text begins with a byte-order mark or an ASCII character. */

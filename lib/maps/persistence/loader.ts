@@ -1,6 +1,7 @@
 import { join } from 'node:path'
 import type { Directory } from '../../common/disk/directory.js'
 import { whyUnwritable } from '../../common/disk/unwritable.js'
+import { redactedError } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, reasonOf } from '../../common/thrown.js'
 import type { Report } from '../../common/warnings.js'
@@ -47,7 +48,7 @@ export class Loader {
       // The directory doesn't exist yet, so there is nothing to load. Saving will report the full disk.
       if (codeOf(cause) === 'ENOSPC' || codeOf(cause) === 'EDQUOT') return
       const text = `option persistShared must be a writable directory, got ${directory.path}: ${whyUnwritable(cause)}`
-      throw new TelepathineError('ERR_OPTION', text, { cause })
+      throw redactedError('ERR_OPTION', text, { cause })
     }
     try {
       for (const name of await directory.list())
@@ -58,7 +59,7 @@ export class Loader {
     } catch (cause) {
       if (cause instanceof TelepathineError) throw cause
       const text = `option persistShared must be a readable directory, got ${directory.path}: ${reasonOf(cause)}`
-      throw new TelepathineError('ERR_OPTION', text, { cause })
+      throw redactedError('ERR_OPTION', text, { cause })
     }
   }
 

@@ -1,5 +1,6 @@
 import { Socket } from 'node:net'
 import { outsideRequest } from '../../common/async/context.js'
+import { redactedError } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
 import { redactError } from '../../common/secrets.js'
 import { FrameDecoder } from '../../net/tcp/frame.js'
@@ -140,7 +141,7 @@ export class ServerConnection {
 }
 
 function refused(channel: string, why: string): TelepathineError {
-  return new TelepathineError('ERR_DENIED', `channel ${channel}: ${why}`)
+  return redactedError('ERR_DENIED', `channel ${channel}: ${why}`)
 }
 
 function withPath(error: NodeJS.ErrnoException, channel: string, path: string): Error {

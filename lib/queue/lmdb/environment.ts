@@ -1,6 +1,7 @@
 import { mkdir, readdir, realpath, rename, rm } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { createDebug } from '../../common/debug.js'
+import { redactedError } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { KeyPart, Table, TableRange } from '../embedded/table.js'
 import { canJoinBatches, type Database, transact } from './transaction.js'
@@ -91,7 +92,7 @@ export class Environment implements Table {
       throw error
     })
     if (found.length > 0) {
-      throw new TelepathineError('ERR_OPTION', `backup folder must be new or empty, got ${folder} with ${found[0]}`)
+      throw redactedError('ERR_OPTION', `backup folder must be new or empty, got ${folder} with ${found[0]}`)
     }
     const temporary = `${folder}.${process.pid}-${++backups}.tmp`
     try {

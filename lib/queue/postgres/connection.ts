@@ -2,6 +2,7 @@ import type { Socket } from 'node:net'
 import type { Pool, PoolClient } from 'pg'
 import { aliveTimers } from '../../common/async/timers.js'
 import { within } from '../../common/async/wait.js'
+import { redactedError } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
 import { delayMsMax } from '../../common/time/clock.js'
@@ -51,7 +52,7 @@ export class Connection {
     const connection = await within(aliveTimers, limitMs, opening).catch((error: unknown) => {
       const why = whyUntrusted(error)
       if (why !== undefined && !hasOwnAuthorities(pool)) {
-        throw new TelepathineError('ERR_QUEUE', `PostgreSQL: ${why}`, { cause: error })
+        throw redactedError('ERR_QUEUE', `PostgreSQL: ${why}`, { cause: error })
       }
       if (!/connection timeout|when trying to connect|timeout expired/.test(messageOf(error))) throw error
     })
@@ -159,6 +160,6 @@ export function orIfReadOnly<T>(shared: Promise<T>, alone: () => Promise<T>): Pr
 export function queueError(cause: unknown): TelepathineError {
   if (cause instanceof TelepathineError) return cause
   const message = cause instanceof AggregateError ? cause.errors.map(messageOf).join(', ') : messageOf(cause)
-  const error = new TelepathineError('ERR_QUEUE', `PostgreSQL: ${message}`, { cause })
+  const error = redactedError('ERR_QUEUE', `PostgreSQL: ${message}`, { cause })
   return isReadOnlyRefusal(cause) ? unsent(error) : error
 }

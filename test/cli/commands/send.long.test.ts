@@ -2,6 +2,7 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { Dispatcher } from '../../../lib/work/index.js'
 import { fileMs } from '../../fixtures/limits.js'
 import { freePorts, Script } from '../../fixtures/script.js'
 import { ask, served } from '../../http/fixtures/ask.js'
@@ -96,4 +97,22 @@ t.test('a wait that times out or is interrupted names the job, which stays in th
   script.child.kill()
   await script.ended
   t.match(await ask({ port }, `/jobs/${token}`), { status: 202 })
+})
+
+t.test("a handler's error is printed unchanged, even if it quotes the input or looks like a secret", async (t) => {
+  const peer = await served(t)
+  const suffix = 'as q7Zr0-Xk2LmP9vTbYc4HwN8sJdE1uGaF_o5RiKx3BzA'
+  new Dispatcher(peer).serve('fail', (input) => {
+    throw new Error(`cannot process ${JSON.stringify(input)} ${suffix}`)
+  })
+  for (const flags of [[], ['--stream']]) {
+    const result = await telepathine(t, ['send', peer.name, 'fail', '{"id":42}', '--job', ...flags])
+    t.match(result, { code: 1, stderr: `cannot process {"id":42} ${suffix}\n` })
+  }
+})
+
+t.test('queue warns that a job name has no effect with a token', async (t) => {
+  const { name } = await served(t)
+  t.match((await telepathine(t, ['queue', name, 'mill', '--discard', 'a'])).stderr, 'the job name has no effect')
+  t.notMatch((await telepathine(t, ['queue', name, '--discard', 'a'])).stderr, 'no effect')
 })

@@ -66,6 +66,7 @@ t.test('ordinary mistakes are shown', async (t) => {
   const path = '/no/such/folder/with/a/long/name/for/the/Options/of/MyService.json'
   t.match(await parse({ args: ['peer', ':0', '--network', 'a-long-passphrase', '--config', path] }), path)
   t.match(await parse({ args: ['peer', ':0', '--grace=twenty-five'] }), "'twenty-five' is invalid")
+  t.match(await parse({ args: ['get', '{user1}:cart', 'a'] }), "'{user1}:cart' is invalid")
   t.match(await parse({ args: ['peer', ':0', '--graec=25'] }), "unknown option '--graec=25'")
 })
 
