@@ -103,3 +103,14 @@ t.test('a poller is warned about a job that was still waiting at its first poll'
   t.strictSame(await warnings(() => work.progress(token)), [])
   t.equal((await warnings(() => work.progress(token))).length, 1)
 })
+
+t.test('a poller is warned about a job that it always polls after another one', async (t) => {
+  const { world, add, token, warnings } = await setUp()
+  const { work } = await add()
+  const waiting = await world.settle(work.enqueue('other'))
+  const found: string[] = []
+  for (let round = 0; round < 20; round++) {
+    found.push(...(await warnings(() => Promise.all([waiting, token].map((each) => work.progress(each))))))
+  }
+  t.equal(found.length, 1)
+})
