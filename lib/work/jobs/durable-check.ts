@@ -1,8 +1,12 @@
 import { describe } from '../../common/arguments.js'
+import { afterLong } from '../../common/time/clock.js'
 import type { PeerPort } from '../../peer/port.js'
-import type { Engine } from '../../queue/engine.js'
+import type { Depth, Engine } from '../../queue/engine.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
 import { confirmMs } from './unseen-jobs.js'
+
+/** What the queue reveals about the jobs of a name. */
+type Verdict = 'consumed' | 'waiting' | 'unknown'
 
 /**
  * Warns once per name if this peer enqueues a job that it serves without `durable: true`, and nothing consumes the job.
@@ -12,9 +16,10 @@ export class DurableCheck {
   readonly #port: PeerPort
   readonly #registry: ServiceRegistry
   readonly #engine: Engine
-  /** At most one job per name. */
-  readonly #pending = new Map<string, { readonly token: string; cancel(): void }>()
-  readonly #warned = new Set<string>()
+  /** For each name, the job that is due first. */
+  readonly #pending = new Map<string, { readonly token: string; readonly dueAt: number; cancel(): void }>()
+  /** Names that have caused the warning, or that have a worker outside the cluster. */
+  readonly #decided = new Set<string>()
 
   constructor(port: PeerPort, registry: ServiceRegistry, engine: Engine) {
     this.#port = port
@@ -22,21 +27,26 @@ export class DurableCheck {
     this.#engine = engine
   }
 
-  enqueued(name: string, token: string): void {
-    if (this.#pending.has(name) || this.#warned.has(name) || !this.#isSuspect(name)) return
-    const cancel = this.#port.clock.after(confirmMs, () => {
+  enqueued(name: string, token: string, delayMs = 0): void {
+    if (this.#decided.has(name) || !this.#isSuspect(name)) return
+    const { clock } = this.#port
+    const dueAt = clock.now() + delayMs
+    const earlier = this.#pending.get(name)
+    if (earlier !== undefined && earlier.dueAt <= dueAt) return
+    earlier?.cancel()
+    const cancel = afterLong(clock, delayMs + confirmMs, () => {
       this.#pending.delete(name)
       if (this.#port.hasJoined) this.#confirm(name, token)
       else this.enqueued(name, token)
     })
-    this.#pending.set(name, { token, cancel })
+    this.#pending.set(name, { token, dueAt, cancel })
   }
 
-  /** Checks the pending jobs immediately, so that a short script is warned at shutdown. */
+  /** Checks the jobs that are due immediately, so that a short script is warned at shutdown. */
   flush(): void {
-    for (const [name, { token, cancel }] of this.#pending) {
+    for (const [name, { token, dueAt, cancel }] of this.#pending) {
       cancel()
-      if (this.#port.hasJoined) this.#confirm(name, token)
+      if (this.#port.hasJoined && dueAt <= this.#port.clock.now()) this.#confirm(name, token)
     }
     this.#pending.clear()
   }
@@ -47,27 +57,42 @@ export class DurableCheck {
 
   #confirm(name: string, token: string): void {
     if (this.#registry.isDurable(name)) return
+    const decide = (verdict: Verdict): void => {
+      if (verdict === 'unknown' || this.#decided.has(name)) return
+      this.#decided.add(name)
+      if (verdict === 'waiting') this.#warn(name)
+    }
     // The queue reports its own failures.
-    this.#wasTaken(token)
-      .then((wasTaken) => wasTaken || this.#warn(name))
+    this.#askQueue(name, token)
+      .then(decide)
       .catch(() => undefined)
   }
 
-  async #wasTaken(token: string): Promise<boolean> {
-    // An engine without lists doesn't know which jobs are running.
-    if (this.#engine.lists === undefined) return (await this.#engine.outcome(token)) !== undefined
-    const { state, outcome, attempts = 0 } = (await this.#engine.find(token)) ?? {}
-    return state === 'running' || outcome !== undefined || attempts > 0
+  async #askQueue(name: string, token: string): Promise<Verdict> {
+    const engine = this.#engine
+    const isOwn = ({ service }: Depth): boolean => service === name
+    if (engine.lists === undefined) {
+      // Such an engine can't tell whether a given job is running, and may not count a name that has no consumer.
+      const [outcome, depths] = await Promise.all([engine.outcome(token), engine.depths()])
+      const { waiting, running = 0 } = depths.find(isOwn) ?? {}
+      if (outcome !== undefined || running > 0) return 'consumed'
+      return waiting === 0 ? 'unknown' : 'waiting'
+    }
+    const [job, depths] = await Promise.all([engine.find(token), engine.lists.survey()])
+    if ((job?.attempts ?? 0) > 0 || job?.outcome !== undefined || (depths.find(isOwn)?.running ?? 0) > 0)
+      return 'consumed'
+    // A due job stays delayed while no process consumes jobs.
+    const isDue = job?.state === 'delayed' && (job.dueAt ?? Infinity) <= this.#port.clock.wall()
+    return job?.state === 'waiting' || isDue ? 'waiting' : 'unknown'
   }
 
   #warn(name: string): void {
-    this.#warned.add(name)
     this.#port.reporter.report({
       code: 'ERR_NO_WORKER',
       subject: `durable ${name}`,
       cause:
         `no live peer in this cluster consumes the jobs of ${describe(name)}, ` +
-        'because this process serves that name only for calls',
+        'and this process serves that name only for calls',
       remedy: 'pass { durable: true } to serve(), or start a worker that does',
     })
   }

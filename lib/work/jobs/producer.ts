@@ -47,7 +47,7 @@ export class Producer {
     try {
       const token = await (trace === undefined ? add() : trace.follow(add))
       this.enqueued.add(name, undefined)
-      this.#durableCheck.enqueued(name, token)
+      this.#durableCheck.enqueued(name, token, settings.delayMs)
       return token
     } catch (error) {
       const code = error instanceof TelepathineError ? error.code : 'ERR_QUEUE'

@@ -72,3 +72,31 @@ t.test('there is no warning if the process starts to consume the jobs itself', a
   }
   t.strictSame(await warnings(run), [])
 })
+
+t.test('a delayed job is checked once it is due, and does not hide an earlier job', async (t) => {
+  const { work, warnings } = await setUp()
+  work.serve('sms', String)
+  t.strictSame(
+    await warnings(() => Promise.all(['mail', 'sms'].map((name) => work.enqueue(name, 1, { delay: 25_000 })))),
+    [],
+  )
+  t.match(await warnings(() => work.enqueue('mail')), { length: 1, 0: /"mail"/ })
+  t.match(await warnings(async () => undefined), { length: 1, 0: /"sms"/ })
+})
+
+t.test(
+  'there is no warning if a worker outside the cluster has a backlog, or takes the job when it is due',
+  async (t) => {
+    const { add, work, warnings } = await setUp()
+    const outside = (await add()).work
+    outside.serve('mail', forEver, { durable: true, concurrency: 1 })
+    outside.serve('sms', String, { durable: true })
+    work.serve('sms', String)
+    const run = async () => {
+      for (let i = 0; i < 50; i++) await outside.enqueue('mail')
+      await work.enqueue('mail')
+      await work.enqueue('sms', 1, { delay: 4_000 })
+    }
+    t.strictSame(await warnings(run), [])
+  },
+)
