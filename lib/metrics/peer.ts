@@ -12,10 +12,13 @@ export function peerFamilies(counters: Counters): Family[] {
   return [...membership(counters, census), ...state(counters, census), ...updates(counters), ...network(counters)]
 }
 
-function membership({ view, peers }: Counters, census: Counters['census']): Family[] {
+function membership({ view, peers, createdAt }: Counters, census: Counters['census']): Family[] {
   return [
     gauge('start_time_seconds', 'Start time of this peer since the epoch: its incarnation.', [], () =>
       only(view.incarnation / 1_000),
+    ),
+    gauge('creation_time_seconds', 'Unix time at which this peer was created and its counters began.', [], () =>
+      only(createdAt / 1_000),
     ),
     gauge('members', 'Known peers by state, this one included.', ['state'], () => each('state', census().members)),
     counter('member_changes_total', 'State changes of other peers.', ['change'], () => each('change', peers)),

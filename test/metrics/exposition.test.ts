@@ -205,6 +205,22 @@ t.test('losses, warnings and the outcomes of known services and apps start at 0'
   t.equal(valueOf(apps, 'app_failures_total', { app: 'a/b' }), 0)
 })
 
+t.test('a restart keeps the creation time, which tells Grafana that the counters are not new', async (t) => {
+  const crew = await Crew.of(1)
+  const times = async () => {
+    const found = await exposed(everything(crew.peer(0)))
+    return ['creation', 'start'].map((kind) => valueOf(found, `${kind}_time_seconds`, {}) ?? NaN)
+  }
+  const [created = NaN, started = NaN] = await times()
+  await crew.settles(crew.peer(0).stop())
+  await crew.sim.run(5_000)
+  await crew.settles(crew.peer(0).start().ready())
+  const [createdNow, startedNow = NaN] = await times()
+  t.ok(Math.abs(started - created) < 1)
+  t.equal(createdNow, created)
+  t.ok(startedNow > started)
+})
+
 t.test('a loss with an unexpected code is exported too', async (t) => {
   const crew = await Crew.of(1)
   portOf(crew.peer(0)).problems.count({ lost: 'files', code: 'ERR_PORT', subject: '', cause: '', count: 3 })
@@ -274,8 +290,8 @@ t.test('the Grafana dashboard uses all metrics, and no others', async (t) => {
       seen.add(family?.name ?? '')
       const known = ['job', 'instance', 'le', 'quantile', ...(family?.labels ?? [])]
       const used = [...matchers.matchAll(/(\w+)\s*(?:=~|!~|!=|=)\s*"/g)].map(([, label = '']) => label)
-      // Counters are joined with the start time by target, before the outer aggregation.
-      const isJoined = name === 'telepathine_start_time_seconds' && expr.includes('on (job, instance)')
+      // Counters are joined with the creation time by target, before the outer aggregation.
+      const isJoined = name === 'telepathine_creation_time_seconds' && expr.includes('on (job, instance)')
       const grouped = [...expr.matchAll(/\bby \(([^)]*)\)/g)].flatMap(([, labels = '']) => labels.split(/,\s*/))
       for (const label of isJoined ? used : [...used, ...grouped]) {
         t.ok(known.includes(label), `${label} of ${name} in ${expr}`)

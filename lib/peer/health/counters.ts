@@ -37,12 +37,15 @@ export class Counters {
    */
   readonly delays = new Distribution(delayBounds)
   readonly view: GossipView
+  /** When counting began, in Unix milliseconds. */
+  readonly createdAt: number
   readonly #deps: CountersDeps
   /** When each peer was discovered, unix ms. Bounded by the peers known. */
   readonly #knownSince = new Map<string, number>()
 
   constructor(deps: CountersDeps) {
     this.view = deps.view
+    this.createdAt = deps.clock.wall()
     this.#deps = deps
   }
 
