@@ -231,6 +231,8 @@ export class AdapterHub implements PeerObserver {
   }
 
   #handOverAndDeliver(): Promise<void> | undefined {
+    // Packets that are kept for a restart must not delay a repeated `stop()`.
+    if (this.#isStopped && !this.#port.isStarting) return undefined
     const steps = [...this.#local.values()].map((server) => server.handOver?.())
     const first = [...steps, this.#discovery.joined()].filter((step) => step !== undefined)
     const isPending = [...this.#remotes.values()].some((peer) => peer.isAwaited)
@@ -276,7 +278,8 @@ export class AdapterHub implements PeerObserver {
     this.#port.reporter.report({
       code: 'ERR_STOPPED',
       subject: 'Socket.IO stop',
-      cause: "Socket.IO packets that were emitted while this peer was leaving the cluster didn't reach other servers",
+      cause:
+        "Socket.IO packets that were emitted while this peer was leaving the cluster haven't reached other servers",
       remedy: 'clear any timers that emit, and either pass grace to stop() or await io.close() first',
       lost: 'packets',
       count,

@@ -68,3 +68,13 @@ for (const emits of [false, true]) {
     t.equal(aboutPackets(warnings).length, Number(emits))
   })
 }
+
+t.test("packets emitted after a shutdown don't delay another stop()", async (t) => {
+  const { sim, peer, io } = await setUp(2)
+  await Promise.all([peer.stop(), sim.run(1_000)])
+  io.emit('price')
+  let isStopped = false
+  void peer.stop({ grace: 1_000 }).then(() => (isStopped = true))
+  await sim.run(100)
+  t.ok(isStopped)
+})
