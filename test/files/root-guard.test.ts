@@ -89,13 +89,14 @@ for (const [kind, birthOf] of [
   })
 }
 
-t.test('a recreated directory that rejects the probe deletes nothing', onLinux, async (t) => {
-  const { sandbox, recreate, handled, withdrawn } = await synced(t)
-  recreate()
+t.test('deletions in a directory that rejects the probe are synced', onLinux, async (t) => {
+  const { folder, sandbox, handled, withdrawn } = await synced(t)
+  for (const name of Object.keys(files)) rmSync(join(folder, name))
+  utimesSync(folder, 1, 1)
   sandbox.stub(fs, 'writeFileSync').throws(new Error('EACCES'))
   syncBuiltinESMExports()
   await handled(3)
-  t.same([...withdrawn], [])
+  t.same([...withdrawn].sort(), Object.keys(files))
 })
 
 t.test('no probe file appears while no file is missing', onLinux, async (t) => {
