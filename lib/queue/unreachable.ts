@@ -2,8 +2,16 @@
 import { reasonOf } from '../common/thrown.js'
 import { whyUntrusted } from './authorities.js'
 
+/** Client errors that don't name their cause. */
+const explanations: readonly (readonly [RegExp, string])[] = [
+  [/^Expected ConnectionOpenOk/, 'check that the virtual host exists, and that the user may access it'],
+  [/node provided an undefined error/, 'the server closed the connection without a greeting'],
+]
+
 export function whyUnreachable(error: unknown): string {
-  return whyUntrusted(error) ?? reasonOf(error)
+  const reason = whyUntrusted(error) ?? reasonOf(error).trim()
+  const [, explanation] = explanations.find(([pattern]) => pattern.test(reason)) ?? []
+  return explanation === undefined ? reason : `${reason} (${explanation})`
 }
 
 /** Extends the message of a failed operation with the reason why its connection is still down, if that is known. */
