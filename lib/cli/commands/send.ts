@@ -6,6 +6,7 @@ import { type PeerClient, PeerRefusal, type PeerRequest } from '../common/client
 import { type AskOptions, peerCommand, clientFor, examples } from '../common/ask.js'
 import { printJSON, printValue, warn } from '../common/output.js'
 import { interruption, shortlyAfter } from '../common/shutdown.js'
+import { waitForTerminal } from '../common/stdio.js'
 
 interface SendOptions extends AskOptions {
   readonly job?: boolean
@@ -83,6 +84,7 @@ export function send(program: Command): void {
         return options.json ? printJSON(result ?? null) : printValue(result ?? null)
       }
       for await (const line of client.follow(path, question)) {
+        await waitForTerminal(question.signal)
         if (line.type === 'chunk') printJSON(line['value'])
         else if (line.type === 'end') return finish(line)
       }

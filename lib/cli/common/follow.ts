@@ -4,7 +4,7 @@ import { type AskOptions, peerCommand, clientFor } from './ask.js'
 import type { Line } from './client.js'
 import { print, printJSON, warn } from './output.js'
 import { interruption } from './shutdown.js'
-import { waitForReader } from './stdio.js'
+import { waitForReader, waitForTerminal } from './stdio.js'
 
 /** A command that prints events or keys until Ctrl-C. */
 export interface Following {
@@ -32,6 +32,7 @@ export function followCommand(program: Command, { name, description, of, show }:
         const path = `/events?${name}=${encodeURIComponent(pattern)}`
         for await (const line of client.follow(path, { signal: interrupted })) {
           // While this loop waits, the peer buffers events up to its own limit, and then counts those that it drops.
+          await waitForTerminal(interrupted)
           if (await waitForReader(interrupted)) hasWaited = true
           if (line.type === 'end') throw new Error(`${client.name} has stopped`)
           if (line.type === 'missed') {

@@ -59,6 +59,12 @@ export async function waitForReader(signal: AbortSignal): Promise<boolean> {
   return full.length > 0
 }
 
+/** Waits until a terminal has caught up, so that little remains to be printed after Ctrl-C. */
+export async function waitForTerminal(signal: AbortSignal): Promise<void> {
+  const { stdout } = process
+  if (stdout.isTTY && stdout.writableNeedDrain) await once(stdout, 'drain', { signal }).catch(() => undefined)
+}
+
 /** Reports an exit that can't wait for the command to finish or for its output to be read. */
 export function abandonOutput(): void {
   if (role === 'log') return

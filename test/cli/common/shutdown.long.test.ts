@@ -92,6 +92,25 @@ print('printed', text.count(b'x'), child.kill())`
   t.match(script.stdout, `printed ${value.length} `)
 })
 
+t.test('hear does not read ahead of its terminal, so Ctrl-C leaves little to print', python, async (t) => {
+  const line = `${JSON.stringify({ type: 'say', event: 'a', from: 'b', data: 'x'.repeat(1_000) })}\n`
+  const address = await mockPeer(t, (_, response) => response.write(line.repeat(8_000)))
+  const driver = `import os, pty, signal, subprocess, sys
+terminal, output = pty.openpty()
+child = subprocess.Popen(sys.argv[1:], stdout=output, stderr=output)
+os.close(output)
+for _ in range(200_000): os.read(terminal, 1)
+child.send_signal(signal.SIGINT)
+rest = 0
+try:
+  while chunk := os.read(terminal, 4096): rest += len(chunk)
+except OSError: pass
+print(child.wait(), rest < 1_000_000)`
+  const script = new Script(t, main, ['hear', address], {}, ['python3', '-c', driver])
+  await script.ended
+  t.equal(script.stdout.trim(), '0 True')
+})
+
 t.test('hear applies backpressure, and accounts for every event', posix, async (t) => {
   const peer = await served(t)
   const script = new Script(t, main, ['hear', peer.name])
