@@ -43,7 +43,9 @@ export function entitiesSettings(given: EntitiesOptions) {
 export function warnOfIgnoredOptions(given: EntitiesOptions, hasQueue: boolean): void {
   const { host, ...options } = entitiesOptions.read(given)
   if (host === false) {
-    for (const option of Object.keys(options)) warnOfIgnored(option, 'with host: false')
+    for (const [option, value] of Object.entries(options)) {
+      if (value !== undefined) warnOfIgnored(option, 'with host: false')
+    }
     return
   }
   if (hasQueue) {

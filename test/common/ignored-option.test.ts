@@ -61,7 +61,7 @@ const cases: Readonly<Record<string, readonly [ignored: Use, ...fine: Use[]]>> =
   maxOpen: [
     () => host({ maxOpen: 10, host: false }, false),
     () => host({ maxOpen: 10 }, false),
-    () => host({ host: false }, false),
+    () => host({ maxOpen: undefined, host: false }, false),
   ],
   waitForLease: [() => host({ waitForLease: true }, false), () => host({ waitForLease: true }, true)],
   maxMemoryBytes: [() => host({ maxMemoryBytes: 1_000 }, true), () => host({ maxMemoryBytes: 1_000 }, false)],
