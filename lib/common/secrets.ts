@@ -57,6 +57,12 @@ export function redactValue(value: string): string {
   )
 }
 
+/** Like {@link redactValue} for a rejected address, where anything between a colon and an `@` can be a password. */
+export function redactLogin(address: string): string {
+  const redacted = redactValue(address)
+  return /^[^:]*:.*@/s.test(redacted) ? redacted.replace(/^(\w+:\/\/)?.*@/s, '$1…@') : redacted
+}
+
 /** Hides `secret` in all later errors and warnings of this process. */
 export function registerSecret(secret: string, replacement = '…'): void {
   if (registered.size >= registeredMax) registered.delete(registered.keys().next().value ?? '')

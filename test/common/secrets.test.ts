@@ -13,6 +13,7 @@ import { CallError } from '../../lib/work/index.js'
 import { newToken } from '../../lib/work/jobs/token.js'
 import { holds } from '../fixtures/holds.js'
 import { firstSeed, reveals, secretsFor } from '../fixtures/secrets.js'
+import { Crew } from '../work/fixtures/crew.js'
 import { misplace } from './fixtures/misplace.js'
 import { simulatedSubjects } from './fixtures/simulated-subjects.js'
 
@@ -55,10 +56,21 @@ t.test('the text around a secret remains', async (t) => {
 
 t.test('a login in an address is hidden, even without a scheme or with a comma', async (t) => {
   t.equal(describe('me:hunter2@db:5432/jobs'), '"…@db:5432/jobs"')
-  for (const seeds of ['amqp://me:hunter,2@broker', '[::1]:1,amqp://me:hunter,2@broker', 'me:hunter,2@broker:5672']) {
+  for (const seeds of [
+    'amqp://me:hunter,2@broker',
+    '[::1]:1,amqp://me:hunter,2@broker',
+    'a:1, me:hunter,2@broker:1,b:1',
+    ':hunter@broker',
+  ]) {
     t.throws(() => new Telepathine(0, seeds), { code: 'ERR_ADDRESS', message: /^(?!.*hunter).*…@broker/ }, seeds)
   }
   t.strictSame(splitSeeds('[fe80::1%veth@if2]:1,a:1'), ['[fe80::1%veth@if2]:1', 'a:1'])
+})
+
+t.test('a wait that times out hides a secret that was passed as the service name', async (t) => {
+  const crew = await Crew.of(1)
+  const waited = t.rejects(crew.work(0).waitFor(key, { timeout: 50 }), { code: 'ERR_TIMEOUT', message: /of "…" took/ })
+  await Promise.all([waited, crew.sim.run(100)])
 })
 
 t.test('ordinary values are shown', async (t) => {

@@ -1,5 +1,6 @@
 import { sep } from 'node:path'
 import { InvalidArgumentError } from 'commander'
+import { redactLogin, registerSecret } from '../../common/secrets.js'
 
 /** HTTP address of a peer. */
 export interface PeerAddress {
@@ -15,7 +16,11 @@ export interface PeerAddress {
 export function peerAddress(text: string): PeerAddress {
   const [, v6, host, digits] = /^(?:\[([^[\]]+)\]|([^:[\]]*)):(\d{1,5})$/.exec(text) ?? []
   const port = Number(digits)
-  if (digits === undefined || port > 65_535) throw new InvalidArgumentError('It must be host:port, :port or [v6]:port.')
+  if (digits === undefined || port > 65_535) {
+    // Commander quotes the argument.
+    if (text.includes('@')) registerSecret(text, redactLogin(text))
+    throw new InvalidArgumentError('It must be host:port, :port or [v6]:port.')
+  }
   const name = host === '' ? `127.0.0.1:${port}` : text
   return { name, host: v6 ?? (host || '127.0.0.1'), port }
 }

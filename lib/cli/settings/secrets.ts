@@ -42,8 +42,8 @@ function registerValue(text: string): void {
 
 function shownAs(text: string): string {
   if (text.length < secretLengthMin.token) return text
-  // A shell may have removed the quotes from JSON. A key such as `{user}:cart` isn't JSON.
-  if (/^\s*(\{[^}]*:|\[\s*["'{])/s.test(text)) return `${text.trimStart().charAt(0)}…`
+  // A shell may have removed the quotes from JSON. A key such as `{user:1}:cart` isn't JSON.
+  if (/^\s*(\{(?![\w:.-]*\}[\w:.-]).*:|\[\s*["'{])/s.test(text)) return `${text.trimStart().charAt(0)}…`
   const [, scheme] = /^(\w+:\/\/).*[@=]/s.exec(text) ?? []
   if (scheme !== undefined) return `${scheme}…`
   const redacted = redactValue(text)

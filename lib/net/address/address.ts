@@ -2,7 +2,7 @@ import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
 import { describe, excerpt, refuse } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
-import { registerKeysIn } from '../../common/secrets.js'
+import { redactLogin, registerKeysIn } from '../../common/secrets.js'
 
 /** The address of a socket. */
 export interface Address {
@@ -132,6 +132,6 @@ function nameOrV4(text: string): string | undefined {
 }
 
 function invalid(what: string, rule: string, value: unknown): TelepathineError {
-  const got = typeof value === 'string' ? JSON.stringify(excerpt(value, 300)) : describe(value)
+  const got = typeof value === 'string' ? JSON.stringify(excerpt(redactLogin(value), 300)) : describe(value)
   return new TelepathineError('ERR_ADDRESS', `${what} must be ${rule}, got ${got}`)
 }

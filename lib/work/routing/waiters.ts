@@ -1,3 +1,4 @@
+import { redactedError } from '../../common/arguments.js'
 import { offAbort, onAbort } from '../../common/async/abort.js'
 import { afterLong, type Clock } from '../../common/time/clock.js'
 import { TelepathineError } from '../../common/errors.js'
@@ -37,7 +38,7 @@ export class Waiters {
     return new Promise((resolve, reject) => {
       const aborted = (): void => waiter.settle(abortedBy(signal))
       const onTimeout = (): void => {
-        waiter.settle(new TelepathineError('ERR_TIMEOUT', `${what} took longer than ${timeoutMs} ms`))
+        waiter.settle(redactedError('ERR_TIMEOUT', `${what} took longer than ${timeoutMs} ms`))
       }
       const cancelTimer = afterLong(this.#clock, timeoutMs, onTimeout)
       const waiter: Waiter = {

@@ -51,6 +51,7 @@ t.test('a secret of any shape is hidden if the command line identifies it', asyn
     [['members', '--answer-timeout', '--token', 'hunter-two'], "argument '--token' is invalid"],
     [['peer', '--cluster', '--token', 'hunter-three'], "value '…' is invalid"],
     [['peer', '--network', 'the-first-passphrase', 'hunter-four-passphrase'], "value '…' is invalid"],
+    [['members', 'me:hunter-seven@localhost'], "value '…@localhost' is invalid"],
     [['peer', ':0', '--config', '{"a":"hunter-five"}'], 'cannot read the options in {…'],
     [['peer', ':0', '--config={"a":"hunter-six"}'], 'cannot read the options in {…'],
   ]
@@ -66,7 +67,7 @@ t.test('ordinary mistakes are shown', async (t) => {
   const path = '/no/such/folder/with/a/long/name/for/the/Options/of/MyService.json'
   t.match(await parse({ args: ['peer', ':0', '--network', 'a-long-passphrase', '--config', path] }), path)
   t.match(await parse({ args: ['peer', ':0', '--grace=twenty-five'] }), "'twenty-five' is invalid")
-  t.match(await parse({ args: ['get', '{user1}:cart', 'a'] }), "'{user1}:cart' is invalid")
+  t.match(await parse({ args: ['get', '{user:1}:cart', 'a'] }), "'{user:1}:cart' is invalid")
   t.match(await parse({ args: ['peer', ':0', '--graec=25'] }), "unknown option '--graec=25'")
 })
 
