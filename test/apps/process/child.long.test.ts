@@ -165,12 +165,13 @@ t.test('a loop that awaits messages answers one task at a time, and fails severa
 t.test('with one task at a time, the late answer of a thread is not given to the next task', async (t) => {
   const code = `const port = require('worker_threads').parentPort
     port.on('message', ({ id, ms }) => setTimeout(() => port.postMessage(id), ms))`
-  const { ask } = await running(
+  const { ask, printed } = await running(
     t,
     `let thread
     process.on('message', (task) => {
       thread ??= new (require('worker_threads').Worker)(${JSON.stringify(code)}, { eval: true })
         .on('message', (id) => process.send(id))
+      console.log(task.id)
       thread.postMessage(task)
     })`,
     { concurrency: 1 },
@@ -178,6 +179,7 @@ t.test('with one task at a time, the late answer of a thread is not given to the
   t.equal(await ask({ id: 'a', ms: 0 }), 'a')
   const gone = new AbortController()
   void ask({ id: 'b', ms: 50 }, { signal: gone.signal })
+  await until(() => printed.includes('b'))
   gone.abort()
   t.equal(await ask({ id: 'c', ms: 100 }), 'c')
 })

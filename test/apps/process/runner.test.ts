@@ -232,11 +232,12 @@ t.test('processes that an app forks exchange messages with the app alone', async
 })
 
 long('an app that is stuck after a cancelled task is replaced, which is no crash', async (t) => {
-  const { runner, states } = await zoo(t, 'odd')
+  const { runner, states, printed } = await zoo(t, 'odd')
   await runner.start()
   const { pid } = (await runner.run({}, task())) as { pid: number }
   const gone = new AbortController()
   const stuck = runner.run({ blocks: true }, task({ signal: gone.signal }))
+  await until(() => printed.includes('blocks'))
   gone.abort()
   await t.rejects(stuck, { code: 'ERR_ABORTED' })
   const impatient = new AbortController()
@@ -253,11 +254,12 @@ long('an app that is stuck after a cancelled task is replaced, which is no crash
 })
 
 t.test('with one task at a time, a late answer to a cancelled task is dropped', async (t) => {
-  const { runner, news } = await zoo(t, 'slow', { concurrency: 1 })
+  const { runner, news, printed } = await zoo(t, 'slow', { concurrency: 1 })
   await runner.start()
   for (const ms of [50, 600_000]) {
     const gone = new AbortController()
     const late = runner.run({ n: 1, ms }, task({ signal: gone.signal }))
+    await until(() => printed.includes(`starts ${ms}`))
     gone.abort()
     await t.rejects(late, { code: 'ERR_ABORTED' })
     t.strictSame(await runner.run({ n: 2 }, task()), { n: 2 })
@@ -304,12 +306,13 @@ long('limits the length of a line, and passes on a burst of news', async (t) => 
 })
 
 long('a process that stays stuck is replaced although it holds another task', async (t) => {
-  const { runner } = await zoo(t, 'odd')
+  const { runner, printed } = await zoo(t, 'odd')
   await runner.start()
-  const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
   const gone = new AbortController()
   const stuck = t.rejects(runner.run({ blocks: true }, task({ signal: gone.signal })), { code: 'ERR_ABORTED' })
   const other = t.rejects(runner.run({}, task()), { code: 'ERR_PEER_LOST', isAlone: false })
+  await until(() => printed.includes('blocks'))
+  const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
   gone.abort()
   clock.tick(30_000)
   clock.restore()
