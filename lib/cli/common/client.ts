@@ -83,7 +83,8 @@ export class PeerClient {
         for (const line of lines) if (line !== '') yield JSON.parse(line) as Line
       }
     } catch (error) {
-      throw this.#explain(error)
+      // An abort looks like a connection that the peer has closed.
+      throw question.signal?.aborted ? new Error('interrupted', { cause: error }) : this.#explain(error)
     } finally {
       answer.destroy()
     }

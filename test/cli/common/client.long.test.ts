@@ -33,3 +33,12 @@ t.test('a stream that has begun may be silent for longer', async (t) => {
   )
   t.match(await client.follow('/events').next(), { value: { type: 'late' } })
 })
+
+t.test("an interrupted stream doesn't blame the peer", async (t) => {
+  const client = await clientOf(t, (_, response) => void response.write('{"type":"chunk"}\n'), 60_000)
+  const interruption = new AbortController()
+  const lines = client.follow('/jobs/a', { signal: interruption.signal })
+  await lines.next()
+  interruption.abort()
+  await t.rejects(lines.next(), { message: 'interrupted' })
+})
