@@ -547,6 +547,8 @@ export interface Engine extends Capabilities {
   discardMany?(tokens: readonly string[], outcome: Uint8Array): Promise<number>
   /** The number of jobs by service, for the services that the engine knows. */
   depths(): Promise<Depth[]>
+  /** For an engine that can't count running jobs: the number of consumers of a service, in all processes. */
+  consumerCount?(service: string): Promise<number>
   /** Stores a large value; with `expires` only as long as an outcome. */
   putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void>
   blob(id: string): Promise<Uint8Array | undefined>

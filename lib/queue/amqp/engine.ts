@@ -246,6 +246,12 @@ export class AMQPEngine implements Engine {
     )
   }
 
+  consumerCount(service: string): Promise<number> {
+    return this.#broker.persist(async (connection) =>
+      connection.queues.consumerCount(await this.#jobs.ensure(connection, service)),
+    )
+  }
+
   async putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {
     const queue = this.#queue(`blob.${id}`)
     await this.#broker.persist(async (connection) => {

@@ -113,6 +113,10 @@ export class QueueDeclarations {
     return (await this.#declare((channel) => channel.checkQueue(queue))).messageCount
   }
 
+  async consumerCount(queue: string): Promise<number> {
+    return (await this.#declare((channel) => channel.checkQueue(queue))).consumerCount
+  }
+
   async delete(queue: string): Promise<void> {
     this.#declared.delete(queue)
     this.#names.delete(queue)

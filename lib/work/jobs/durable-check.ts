@@ -1,7 +1,8 @@
 import { describe } from '../../common/arguments.js'
 import { afterLong } from '../../common/time/clock.js'
 import type { PeerPort } from '../../peer/port.js'
-import type { Depth, Engine } from '../../queue/engine.js'
+import type { Engine, FoundJob } from '../../queue/engine.js'
+import { isSuccess } from '../../queue/predecessors.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
 import { confirmMs } from './unseen-jobs.js'
 
@@ -69,21 +70,31 @@ export class DurableCheck {
   }
 
   async #askQueue(name: string, token: string): Promise<Verdict> {
-    const engine = this.#engine
-    const isOwn = ({ service }: Depth): boolean => service === name
-    if (engine.lists === undefined) {
-      // Such an engine can't tell whether a given job is running, and may not count a name that has no consumer.
-      const [outcome, depths] = await Promise.all([engine.outcome(token), engine.depths()])
-      const { waiting, running = 0 } = depths.find(isOwn) ?? {}
-      if (outcome !== undefined || running > 0) return 'consumed'
-      return waiting === 0 ? 'unknown' : 'waiting'
-    }
-    const [job, depths] = await Promise.all([engine.find(token), engine.lists.survey()])
-    if ((job?.attempts ?? 0) > 0 || job?.outcome !== undefined || (depths.find(isOwn)?.running ?? 0) > 0)
-      return 'consumed'
+    // The job alone decides if the other requests fail, because a short script closes the queue right after it stops.
+    const [job, hasWorker, rules] = await Promise.all([
+      this.#find(token),
+      this.#hasWorker(name).catch(() => false),
+      this.#engine.control?.rules().catch(() => undefined),
+    ])
+    const { state, outcome, attempts = 0, dueAt = Infinity } = job ?? {}
+    if (hasWorker || attempts > 0 || (outcome !== undefined && isSuccess(outcome))) return 'consumed'
     // A due job stays delayed while no process consumes jobs.
-    const isDue = job?.state === 'delayed' && (job.dueAt ?? Infinity) <= this.#port.clock.wall()
-    return job?.state === 'waiting' || isDue ? 'waiting' : 'unknown'
+    const isWaiting = state === 'waiting' || (state === 'delayed' && dueAt <= this.#port.clock.wall())
+    return isWaiting && rules?.paused.has(name) !== true ? 'waiting' : 'unknown'
+  }
+
+  async #find(token: string): Promise<Partial<FoundJob> | undefined> {
+    if (this.#engine.lists !== undefined) return this.#engine.find(token)
+    // Without lists, a lookup can be expensive, and reveals no more than the outcome does.
+    const outcome = await this.#engine.outcome(token)
+    return outcome === undefined ? { state: 'waiting' } : { state: 'finished', outcome }
+  }
+
+  async #hasWorker(name: string): Promise<boolean> {
+    const engine = this.#engine
+    if (engine.consumerCount !== undefined) return (await engine.consumerCount(name)) > 0
+    const depths = await (engine.lists?.survey() ?? engine.depths())
+    return depths.some(({ service, running = 0 }) => service === name && running > 0)
   }
 
   #warn(name: string): void {

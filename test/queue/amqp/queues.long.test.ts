@@ -29,6 +29,14 @@ t.test('queues that were new when the broker crashed', { skip }, async (t) => {
     await server.start()
   }
 
+  await t.test('the consumers of other processes are counted', async (t) => {
+    const [producer, worker] = [await engine(t), await engine(t)]
+    t.equal(await producer.consumerCount?.('counted'), 0)
+    await producer.add(job('only', 'counted'))
+    await delivered(worker, 'counted', 'only')
+    t.equal(await producer.consumerCount?.('counted'), 1)
+  })
+
   await t.test('a job that another process stored survives', async (t) => {
     const [maker, other] = [await engine(t), await engine(t)]
     const first = maker.add(job('first', 's'))

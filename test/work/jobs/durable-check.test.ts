@@ -100,3 +100,10 @@ t.test(
     t.strictSame(await warnings(run), [])
   },
 )
+
+t.test('a paused name and a canceled job cause no warning, and do not prevent a later one', async (t) => {
+  const { work, warnings } = await setUp()
+  t.strictSame(await warnings(async () => work.cancel(await work.enqueue('mail'))), [])
+  t.strictSame(await warnings(() => work.pause('mail').then(() => work.enqueue('mail'))), [])
+  t.equal((await warnings(() => work.resume('mail').then(() => work.enqueue('mail')))).length, 1)
+})
