@@ -43,12 +43,9 @@ export class DurableCheck {
     this.#pending.set(name, { token, dueAt, cancel })
   }
 
-  /** Checks the jobs that are due immediately, so that a short script is warned at shutdown. */
-  flush(): void {
-    for (const [name, { token, dueAt, cancel }] of this.#pending) {
-      cancel()
-      if (this.#port.hasJoined && dueAt <= this.#port.clock.now()) this.#confirm(name, token)
-    }
+  /** Drops the pending checks. Running them early would delay shutdown, and give a worker no time to take the job. */
+  cancel(): void {
+    for (const { cancel } of this.#pending.values()) cancel()
     this.#pending.clear()
   }
 
@@ -70,11 +67,10 @@ export class DurableCheck {
   }
 
   async #askQueue(name: string, token: string): Promise<Verdict> {
-    // The job alone decides if the other requests fail, because a short script closes the queue right after it stops.
     const [job, hasWorker, rules] = await Promise.all([
       this.#find(token),
-      this.#hasWorker(name).catch(() => false),
-      this.#engine.control?.rules().catch(() => undefined),
+      this.#hasWorker(name),
+      this.#engine.control?.rules(),
     ])
     const { state, outcome, attempts = 0, dueAt = Infinity } = job ?? {}
     if (hasWorker || attempts > 0 || (outcome !== undefined && isSuccess(outcome))) return 'consumed'

@@ -36,9 +36,9 @@ t.test('the jobs of a schedule cause the warning too', async (t) => {
 })
 
 for (const options of [{}, { grace: 1_000 }]) {
-  t.test(`a script that calls stop(${JSON.stringify(options)}) immediately is warned`, async (t) => {
+  t.test(`a script that calls stop(${JSON.stringify(options)}) immediately isn't warned`, async (t) => {
     const { peer, work, warnings } = await setUp()
-    t.equal((await warnings(() => work.enqueue('mail').then(() => peer.stop(options)))).length, 1)
+    t.strictSame(await warnings(() => work.enqueue('mail').then(() => peer.stop(options))), [])
   })
 }
 
