@@ -83,8 +83,7 @@ export class PeerClient {
         for (const line of lines) if (line !== '') yield JSON.parse(line) as Line
       }
     } catch (error) {
-      // An abort looks like a connection that the peer has closed.
-      throw question.signal?.aborted ? new Error('interrupted', { cause: error }) : this.#explain(error)
+      throw this.#explain(error, question.signal)
     } finally {
       answer.destroy()
     }
@@ -131,7 +130,7 @@ export class PeerClient {
       answer = await answered
     } catch (error) {
       upload?.from.destroy()
-      throw this.#explain(error)
+      throw this.#explain(error, signal)
     }
     const { statusCode = 0 } = answer
     if (statusCode < 300) return answer
@@ -156,7 +155,9 @@ export class PeerClient {
     return new PeerRefusal(status, error?.code, `${error?.message ?? `${this.name}: HTTP status ${status}`}${hint}`)
   }
 
-  #explain(error: unknown): Error {
+  #explain(error: unknown, signal: AbortSignal | undefined): Error {
+    // An abort can look like a connection that the peer has closed.
+    if (signal?.aborted) return new Error('interrupted', { cause: error })
     const { code } = error as NodeJS.ErrnoException
     const { name } = this
     if (code === 'ECONNREFUSED') {

@@ -42,3 +42,9 @@ t.test("an interrupted stream doesn't blame the peer", async (t) => {
   interruption.abort()
   await t.rejects(lines.next(), { message: 'interrupted' })
 })
+
+t.test('a request that is interrupted before its response says so', async (t) => {
+  const interruption = new AbortController()
+  const client = await clientOf(t, () => interruption.abort(), 60_000)
+  await t.rejects(client.follow('/jobs/a', { signal: interruption.signal }).next(), { message: 'interrupted' })
+})
