@@ -65,7 +65,7 @@ export class PeerClient {
   /** Sends a request and returns the answer with its status. */
   async askWithStatus(path: string, sent: PeerRequest = {}): Promise<{ status: number | undefined; value: unknown }> {
     const answer = await this.#open(path, sent)
-    const text = await textOf(answer)
+    const text = await this.#read(answer, sent.signal)
     return { status: answer.statusCode, value: text === '' ? undefined : JSON.parse(text) }
   }
 
@@ -134,11 +134,19 @@ export class PeerClient {
     }
     const { statusCode = 0 } = answer
     if (statusCode < 300) return answer
-    throw this.#refused(statusCode, await textOf(answer))
+    throw this.#refused(statusCode, await this.#read(answer, signal))
+  }
+
+  async #read(answer: IncomingMessage, signal: AbortSignal | undefined): Promise<string> {
+    try {
+      return await textOf(answer)
+    } catch (error) {
+      throw this.#explain(error, signal)
+    }
   }
 
   #silent(hasBegun: boolean, silenceMs: number): Error {
-    const what = `${hasBegun ? `${this.name}: the response stalled` : 'no response'} for ${silenceMs / 1_000} s`
+    const what = `${hasBegun ? 'the response stalled' : 'no response'} for ${silenceMs / 1_000} s`
     return new Error(
       `${what}: the peer may be stalled or blocked by a firewall; increase --answer-timeout to wait longer`,
     )

@@ -48,3 +48,14 @@ t.test('a request that is interrupted before its response says so', async (t) =>
   const client = await clientOf(t, () => interruption.abort(), 60_000)
   await t.rejects(client.follow('/jobs/a', { signal: interruption.signal }).next(), { message: 'interrupted' })
 })
+
+for (const status of [200, 500]) {
+  t.test(`a response with status ${status} that ends early names the cause`, async (t) => {
+    const client = await clientOf(
+      t,
+      (_, response) => void response.writeHead(status).write('{', () => response.destroy()),
+      60_000,
+    )
+    await t.rejects(client.ask('/peers'), /closed the connection/)
+  })
+}
