@@ -43,13 +43,13 @@ for (const args of [['dmeo'], ['demo', '--stya'], ['demo', 'more'], ['--nonsense
 
 t.test('an error hides the password of a URL in the wrong place', async (t) => {
   const url = `postgres://me:secret@127.0.0.1:1/${'d'.repeat(100)}`
-  for (const args of [
-    ['sql', url],
-    ['backup', url, 'copy'],
-    ['sql', `--queue=${url}`],
+  for (const [shown, ...args] of [
+    ['postgres://…', 'sql', url],
+    ['postgres://…', 'backup', url, 'copy'],
+    ["unknown option '--queue=…'", 'sql', `--queue=${url}`],
   ]) {
     const { stderr } = await telepathine(t, ...args)
-    t.match(stderr, 'postgres://…')
+    t.match(stderr, shown)
     t.notMatch(stderr, 'secret')
   }
 })

@@ -39,7 +39,10 @@ t.test('a peer warns about the settings in effect, and says where each came from
 
 t.test('ncserver warns about its config file', async (t) => {
   const script = await start(t, 'ncserver', { network: '${NETCLUSTER_KEY}', seeds: [] })
-  t.match(await warningsAtStart(t, script), /^[^\n]+\.json: network contains a placeholder[^\n]+\n$/)
+  const stderr = await warningsAtStart(t, script)
+  t.match(stderr, /^[^\n]+\.json: network contains a placeholder/)
+  t.match(stderr, 'option network has no effect while connecttonet is false')
+  t.equal(stderr.split('\n').filter((line) => /^telepathine:|Warning:/.test(line)).length, 2, 'and about nothing else')
 })
 
 const invalid: [command: string, name: string, value: unknown, others?: object][] = [
