@@ -74,7 +74,7 @@ export class MemberView {
     return this.#port.isComplete
   }
 
-  /** Why this peer is running but not ready: most of its seeds refuse it. */
+  /** Why this peer is running but not ready: its seeds reject it. */
   get obstacle(): string | undefined {
     return this.#port.state.refusals.obstacle
   }
