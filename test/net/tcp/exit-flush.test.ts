@@ -23,7 +23,7 @@ async function linkTo(t: Test, name: string, how?: 'end' | 'destroy'): Promise<P
 
 /** Returns whether the exit counts its writes as lost. */
 function exit(...links: PeerLink[]): boolean {
-  flushAtExit(links, ['ended:1', 'busy:1'])
+  flushAtExit(links, ['ended:1', 'busy:1'])()
   return links.every(({ connection }) => connection?.unsentBytes !== 0)
 }
 
