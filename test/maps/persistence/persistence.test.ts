@@ -9,7 +9,7 @@ import { Simulation } from '../../../simulation/index.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 import { until } from '../../fixtures/until.js'
 import { warningsOf } from '../../fixtures/warnings.js'
-import { contentOf, Disks, hour } from '../fixtures/persistent.js'
+import { contentOf, Disks, hour, fill } from '../fixtures/persistent.js'
 import { isWindows } from '../../fixtures/platform.js'
 
 const noSpace = Object.assign(new Error('no space left'), { code: 'ENOSPC' })
@@ -158,6 +158,21 @@ t.test('a full disk is reported once, and saving resumes automatically', async (
   const restarted = sim.restart(0)
   await sim.run(100)
   t.strictSame(contentOf(restarted), { during: 1 })
+})
+
+t.test('the warning about evicted tombstones names a shared directory only with persistShared', async (t) => {
+  const disks = new Disks(t)
+  for (const persistShared of [disks.path('a'), false] as const) {
+    const lines: string[] = []
+    const logger = { warn: (line: string) => lines.push(line), info() {} }
+    const peer = await disks.start('a', [], { persistShared, maxSharedBytes: 1 << 16, logger })
+    fill(peer, 500, 10)
+    peer.map('m').clear()
+    await peer.stop()
+    const [line = ''] = lines.filter((each) => each.includes('exceed their budget'))
+    t.match(line, /lower deletionMS/)
+    t.equal(line.includes("another process's file in a shared persistShared directory"), persistShared !== false)
+  }
 })
 
 t.test('steady writes are saved at most ten times per second, and concurrent flushes share a save', async (t) => {
