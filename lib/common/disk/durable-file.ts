@@ -25,9 +25,9 @@ export function isRestricted(): boolean {
  * Creates a file. Use it instead of `open` wherever `sync` or attributes are needed: the permission model of Node.js
  * denies those on an open file, and the handles of Yarn's Plug'n'Play lack some.
  */
-export async function createDurable(path: string, flags: 'w' | 'wx', mode: number): Promise<DurableFile> {
-  const { O_WRONLY, O_CREAT, O_TRUNC, O_EXCL, O_SYNC } = constants
-  const synchronous = O_WRONLY | O_CREAT | O_SYNC | (flags === 'w' ? O_TRUNC : O_EXCL)
+export async function createDurable(path: string, flags: 'w' | 'wx' | 'ax', mode: number): Promise<DurableFile> {
+  const { O_WRONLY, O_CREAT, O_TRUNC, O_EXCL, O_APPEND, O_SYNC } = constants
+  const synchronous = O_WRONLY | O_CREAT | O_SYNC | { w: O_TRUNC, wx: O_EXCL, ax: O_EXCL | O_APPEND }[flags]
   const file = await open(path, isRestricted() ? synchronous : flags, mode)
   const common = {
     writeFile: (data: string | Uint8Array) => file.writeFile(data),

@@ -78,6 +78,11 @@ export class FrameScanner {
     return this.#intactBytes === this.#fileBytes
   }
 
+  /** Whether the only damage is that the file ends in the middle of a frame, as it does after an interrupted append. */
+  get isTorn(): boolean {
+    return !this.isIntact && this.#intactBytes === this.offset
+  }
+
   /** Also returns frames of other formats, so call `checkFormat` before using their metadata. */
   scan(chunk: Uint8Array): Frame[] {
     const frames: Frame[] = []

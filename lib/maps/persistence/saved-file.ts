@@ -13,7 +13,8 @@ import { type Frame, FrameScanner, type Metadata } from './frames.js'
 export class SavedFile {
   readonly name: string
   readonly size: number
-  isDamaged = false
+  /** `torn`: the file has a complete snapshot, and lacks nothing but the end of its last frame. */
+  condition: 'intact' | 'torn' | 'damaged' = 'intact'
   hasSnapshot = false
   /** The metadata of the last intact frame. */
   latest: Metadata | undefined
@@ -41,7 +42,7 @@ export class SavedFile {
       }
       if (frames.length > 0) this.#chunks.push({ offset, length: scanner.offset - offset, frames })
     }
-    this.isDamaged = !scanner.isIntact
+    if (!scanner.isIntact) this.condition = scanner.isTorn && this.hasSnapshot ? 'torn' : 'damaged'
   }
 
   /** Visits the intact frames from last to first. The event loop runs between chunks. */

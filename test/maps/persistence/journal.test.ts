@@ -1,7 +1,7 @@
-import { cpSync, rmSync, statSync } from 'node:fs'
+import { copyFileSync, cpSync, readdirSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import t from 'tap'
 import { RealDirectory } from '../../../lib/common/disk/real-directory.js'
-import { Disks, fill } from '../fixtures/persistent.js'
+import { contentOf, Disks, fill } from '../fixtures/persistent.js'
 
 const bytesOf = (disks: Disks): number => disks.files().reduce((sum, file) => sum + statSync(file).size, 0)
 
@@ -51,4 +51,54 @@ t.test('a directory that is deleted under a running peer is written again', asyn
   await disks.run((peer) => peer.map('m').set('saved', 1))
   await disks.run(() => rmSync(disks.path('a'), { recursive: true }))
   t.strictSame(await disks.read(), { saved: 1 })
+})
+
+/** Ways to put the copy in `copy` in place of the directory `a`. */
+const replacements: Record<string, (disks: Disks) => void> = {
+  'moved to another disk and linked back': (disks) => {
+    rmSync(disks.path('a'), { recursive: true })
+    symlinkSync(disks.path('copy'), disks.path('a'), 'junction')
+  },
+  'overwritten in place': (disks) => {
+    for (const name of readdirSync(disks.path('copy'))) copyFileSync(disks.path('copy', name), disks.path('a', name))
+  },
+}
+
+for (const [how, replace] of Object.entries(replacements)) {
+  for (const when of ['before', 'after']) {
+    t.test(`flushShared() saves everything again if the directory is ${how} ${when} a write`, async (t) => {
+      const disks = new Disks(t)
+      const peer = await disks.start()
+      cpSync(disks.path('a'), disks.path('copy'), { recursive: true })
+      peer.map('m').set('after the copy', 1)
+      await peer.flushShared()
+      replace(disks)
+      if (when === 'before') peer.map('m').set('later', 1)
+      await peer.flushShared()
+      cpSync(disks.path('a'), disks.path('result'), { recursive: true, dereference: true })
+      t.strictSame([await disks.read('result'), disks.warnings], [contentOf(peer), []])
+    })
+  }
+}
+
+t.test('a snapshot is written again if a partial copy replaces its draft', async (t) => {
+  const disks = new Disks(t)
+  await disks.run((peer) => fill(peer, 100))
+  const rename = disks.sandbox.stub(RealDirectory.prototype, 'rename').callThrough()
+  rename.onFirstCall().callsFake(function (this: RealDirectory, from, to) {
+    rmSync(disks.path('a', from))
+    writeFileSync(disks.path('a', from), '')
+    return rename.wrappedMethod.call(this, from, to)
+  })
+  await disks.start()
+  cpSync(disks.path('a'), disks.path('result'), { recursive: true })
+  t.strictSame([Object.keys(await disks.read('result')).length, disks.warnings], [100, []])
+})
+
+t.test('flushes without changes write nothing, and share one check of the file', async (t) => {
+  const disks = new Disks(t)
+  const peer = await disks.start()
+  const [before, sizeOf] = [bytesOf(disks), disks.sandbox.spy(RealDirectory.prototype, 'sizeOf')]
+  await Promise.all(Array.from({ length: 100 }, () => peer.flushShared()))
+  t.strictSame([bytesOf(disks), sizeOf.callCount], [before, 1])
 })

@@ -1,3 +1,5 @@
+import { chmodSync, existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import t, { type Test } from 'tap'
@@ -87,6 +89,87 @@ for (const fits of [true, false]) {
     else t.match(script.stderr, /could save its latest maps and counters: EFBIG/)
   })
 }
+
+t.test('an exit saves everything if an older copy has replaced the file', async (t) => {
+  const disks = new Disks(t)
+  const code = `import { cpSync, renameSync, rmSync } from 'node:fs'
+    const peer = await create().start().ready(), data = process.argv[2]
+    cpSync(data, data + '.copy', { recursive: true })
+    peer.counter('c').add()
+    await peer.flushShared()
+    rmSync(data, { recursive: true })
+    renameSync(data + '.copy', data)
+    process.exit()`
+  t.equal(await (await spawn(t, disks, code)).ended, 0)
+  t.strictSame(await disks.read(), { c: 1 })
+})
+
+t.test("an exit with nothing to save doesn't recreate a removed directory", async (t) => {
+  const disks = new Disks(t)
+  const code = `import { rmSync } from 'node:fs'
+    await create().start().ready()
+    rmSync(process.argv[2], { recursive: true })
+    process.exit()`
+  t.equal(await (await spawn(t, disks, code)).ended, 0)
+  t.notOk(existsSync(disks.path('a')))
+})
+
+/** Code that replaces `fsyncSync`, which only an exit calls. */
+const onExitSync = (body: string): string => `import fs from 'node:fs'
+  import { syncBuiltinESMExports } from 'node:module'
+  fs.fsyncSync = (fd) => { ${body} }
+  syncBuiltinESMExports()`
+
+t.test('an exit syncs its file, and then the directory', { skip: process.platform === 'win32' }, async (t) => {
+  const code = `${onExitSync(`fs.writeSync(1, fs.fstatSync(fd).isDirectory() ? 'directory\\n' : 'file\\n')`)}
+    const peer = await create().start().ready()
+    peer.counter('c').add()
+    process.exit()`
+  const script = await spawn(t, new Disks(t), code)
+  await script.ended
+  t.strictSame(script.lines, ['file', 'directory'])
+})
+
+for (const bytes of [10, 50_000]) {
+  t.test(`an exit sends a write of ${bytes} bytes even if it is killed while the disk hangs`, async (t) => {
+    const disks = new Disks(t)
+    const reader = await disks.start('b')
+    const code = `${onExitSync(`process.kill(process.pid, 'SIGKILL')`)}
+      const peer = await new Telepathine(0, ['${reader.name}'], { persistShared: process.argv[2] }).start().joined()
+      peer.map('m').set('last', 'x'.repeat(${bytes}))
+      process.exit()`
+    await spawn(t, disks, code)
+    await until(() => reader.map('m').has('last'))
+    t.equal(reader.map('m').get('last'), 'x'.repeat(bytes))
+  })
+}
+
+t.test("a permission error names the file's owner and the remedy", { skip: process.getuid?.() !== 0 }, async (t) => {
+  const root = mkdtempSync(join(tmpdir(), 'owners-'))
+  t.teardown(() => rmSync(root, { recursive: true }))
+  chmodSync(root, 0o755)
+  const code = `import { chmodSync, chownSync } from 'node:fs'
+    const data = ${JSON.stringify(join(root, 'data'))}
+    const start = (persistShared = data) => create({ persistShared }).on('error', () => {}).start().ready()
+    const show = ({ code, message }) => console.log(code, message)
+    await (await start()).stop()
+    chownSync(data, 1000, 1000)
+    process.setuid(1000)
+    await start().catch(show)
+    await start(data + '-new').catch(show)
+    const peer = await start(data + '/own')
+    chmodSync(data + '/own', 0o400)
+    peer.counter('c').add()
+    await peer.flushShared().catch(show)
+    process.exit()`
+  const script = await spawn(t, new Disks(t), code)
+  await script.ended
+  t.match(script.lines, [
+    /^ERR_OPTION .*\.shared belongs to root and has mode 600; this process runs as UID 1000, .*chown -R 1000/,
+    /^ERR_OPTION .*owners-\w+ belongs to root and has mode 755; create .*data-new, and give .*UID 1000, access/,
+    /^EACCES .*own belongs to UID 1000 and has mode 400; .*chmod u\+rwX/,
+  ])
+})
 
 t.test('processes that keep restarting in one directory lose no confirmed write', async (t) => {
   const disks = new Disks(t)

@@ -58,11 +58,20 @@ t.test('a crash keeps synced bytes, and keeps, cuts or zeroes the others', async
   for (const text of ['safe', 'safex', 'safexy', 'safe0y']) t.ok(texts.includes(text), text)
 })
 
+t.test('a synchronous write survives a crash, with its name', async (t) => {
+  const texts = await outcomes(async (host) => {
+    host.directory.writeSync('a', [Buffer.from('safe')])
+    host.restart()
+    return host.read('a')
+  })
+  t.strictSame(texts, ['safe'])
+})
+
 t.test('a crash undoes any subset of the name changes since the last directory sync', async (t) => {
   const namesAfter = (syncs: boolean): Promise<string[]> =>
     outcomes(async (host) => {
       await host.save('old', '1')
-      host.directory.writeSync('tmp', [Buffer.from('2')])
+      await host.finish(host.directory.create('tmp'))
       await host.finish(host.directory.rename('tmp', 'new'))
       await host.finish(host.directory.remove('old'))
       if (syncs) await host.finish(host.directory.sync())

@@ -1,0 +1,46 @@
+import { type Stats, statSync } from 'node:fs'
+import { dirname } from 'node:path'
+
+/** Who has denied this process access to a data directory, and how to get it. */
+export interface Denial {
+  readonly owner: string
+  readonly remedy: string
+}
+
+/** Explains a permission error in `directory`. Undefined for other errors, and on systems without user IDs. */
+export function explainDenial(error: unknown, directory: string): Denial | undefined {
+  const { code, syscall, path } = Object(error) as NodeJS.ErrnoException
+  const uid = process.geteuid?.()
+  if ((code !== 'EACCES' && code !== 'EPERM') || path === undefined || uid === undefined) return undefined
+  // Renaming or removing a file needs access to its directory. In a sticky one, such as /tmp, the code is EPERM.
+  const needsParent = code === 'EACCES' && (syscall === 'rename' || syscall === 'unlink')
+  const found = nearestExisting(needsParent ? dirname(path) : path)
+  if (found === undefined) return undefined
+  const { uid: ownerId, mode } = found.stats
+  const bits = (mode & 0o7777).toString(8).padStart(3, '0')
+  const owner = `${found.path} belongs to ${userName(ownerId)} and has mode ${bits}`
+  const user = userName(uid)
+  // A recursive change to a parent, such as /var/lib, would do harm.
+  if (!found.path.startsWith(directory)) {
+    return { owner, remedy: `create ${directory}, and give this process's user, ${user}, access to it` }
+  }
+  if (ownerId === uid) return { owner, remedy: 'give its owner read and write access with chmod u+rwX' }
+  const change = `chown -R ${uid} (on Kubernetes, set fsGroup)`
+  return {
+    owner,
+    remedy: `this process runs as ${user}, so give it the directory with ${change}, or run it as the owner`,
+  }
+}
+
+/** If a path is missing or hidden, access depends on the nearest directory above it. */
+function nearestExisting(path: string): { path: string; stats: Stats } | undefined {
+  try {
+    return { path, stats: statSync(path) }
+  } catch {
+    return dirname(path) === path ? undefined : nearestExisting(dirname(path))
+  }
+}
+
+function userName(uid: number): string {
+  return uid === 0 ? 'root' : `UID ${uid}`
+}

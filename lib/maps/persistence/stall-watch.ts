@@ -1,0 +1,67 @@
+import type { Directory } from '../../common/disk/directory.js'
+import type { Clock } from '../../common/time/clock.js'
+
+export const stallCheckMs = 5_000
+/** The disk is reported once no operation has finished for this long. */
+export const stallMs = 4 * stallCheckMs
+
+/** Detects a disk that neither completes nor fails an operation. A long save that makes progress isn't a stall. */
+export class StallWatch {
+  readonly #clock: Pick<Clock, 'after'>
+  readonly #report: (isNew: boolean) => void
+  #finishedOperations = 0
+
+  /** @param report called every `stallCheckMs` for as long as a stall lasts */
+  constructor(clock: Pick<Clock, 'after'>, report: (isNew: boolean) => void) {
+    this.#clock = clock
+    this.#report = report
+  }
+
+  /** Returns the same directory, with its operations counted as progress. */
+  watch(directory: Directory): Directory {
+    const count = (): void => void this.#finishedOperations++
+    const counted = <T>(operation: Promise<T>): Promise<T> => {
+      operation.then(count, count)
+      return operation
+    }
+    return {
+      path: directory.path,
+      uniqueId: () => directory.uniqueId(),
+      prepare: () => counted(directory.prepare()),
+      list: () => counted(directory.list()),
+      sizeOf: (name) => counted(directory.sizeOf(name)),
+      sizeOfSync: (name) => directory.sizeOfSync(name),
+      open: async (name) => {
+        const file = await counted(directory.open(name))
+        return { ...file, read: (offset, length) => counted(file.read(offset, length)) }
+      },
+      create: async (name) => {
+        const file = await counted(directory.create(name))
+        return { ...file, append: (bytes) => counted(file.append(bytes)), sync: () => counted(file.sync()) }
+      },
+      writeSync: (name, chunks) => directory.writeSync(name, chunks),
+      rename: (from, to) => counted(directory.rename(from, to)),
+      remove: (name) => counted(directory.remove(name)),
+      sync: () => counted(directory.sync()),
+    }
+  }
+
+  /** Runs work that waits for nothing but the watched directory. */
+  async during<T>(work: () => Promise<T>): Promise<T> {
+    let finished = this.#finishedOperations
+    let waitedMs = 0
+    const check = (): void => {
+      // Counting checks instead of reading the clock keeps a blocked event loop from looking like a stalled disk.
+      waitedMs = finished === this.#finishedOperations ? waitedMs + stallCheckMs : 0
+      finished = this.#finishedOperations
+      cancel = this.#clock.after(stallCheckMs, check)
+      if (waitedMs >= stallMs) this.#report(waitedMs === stallMs)
+    }
+    let cancel = this.#clock.after(stallCheckMs, check)
+    try {
+      return await work()
+    } finally {
+      cancel()
+    }
+  }
+}
