@@ -1,7 +1,9 @@
+import { existsSync } from 'node:fs'
+import { realpath } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { fileMs } from '../../fixtures/limits.js'
-import { Script, scriptFile } from '../../fixtures/script.js'
+import { Script, scriptFile, top } from '../../fixtures/script.js'
 import { socketFolder } from '../../netcluster/fixtures/channels.js'
 
 t.setTimeout(fileMs)
@@ -35,6 +37,48 @@ t.test('a peer warns about the settings in effect, and says where each came from
   t.match(stderr, 'TELEPATHINE_TOKEN: option token contains a placeholder')
   t.match(stderr, 'option --app-env is not split')
   t.notMatch(stderr, /SECRET|option cluster/)
+})
+
+/** Starts a command in a new working directory, which is where a mistaken path ends up. */
+async function startIn(t: Test, args: readonly string[], env = {}): Promise<{ cwd: string; script: Script }> {
+  const cwd = await realpath(await socketFolder(t))
+  const through = ['sh', '-c', 'cd "$0" && exec "$@"', cwd]
+  return { cwd, script: new Script(t, join(top, 'lib/cli/main.ts'), args, env, through) }
+}
+
+t.test('a mistaken directory gets one warning that names its source, and is still used', async (t) => {
+  const config = await scriptFile(t, JSON.stringify({ data: '"/state"', apps: 'file:apps' }), 'json')
+  const args = ['peer', ':0', '--json', '--config', config, '--queue', 'file:queue ']
+  const { cwd, script } = await startIn(t, args, { TELEPATHINE_PERSIST_SHARED: 'shared\r' })
+  const warnings = (await warningsAtStart(t, script)).split('\n').filter((line) => line.includes('part of the path'))
+  const expected = [
+    ['option --queue treats the surrounding whitespace', 'queue '],
+    ['TELEPATHINE_PERSIST_SHARED: option persistShared treats the surrounding whitespace', 'shared\r'],
+    [`${config}: option data treats the quotes`, '"/state"'],
+    [`${config}: option apps treats the file: prefix`, 'file:apps'],
+  ] as const
+  t.equal(warnings.length, expected.length)
+  for (const [cause, name] of expected) {
+    const line = warnings.find((each) => each.startsWith(`telepathine: ${cause}`))
+    t.match(line, `the directory in use is ${JSON.stringify(join(cwd, name))}; stop the process, move`)
+    if (name !== 'file:apps') t.ok(existsSync(join(cwd, name)))
+  }
+  t.notMatch(script.stderr + script.stdout, '\r')
+  t.match(JSON.parse(script.lines[0]!), { type: 'up', persistShared: join(cwd, 'shared\r') })
+})
+
+t.test('a peer prints its absolute persistShared directory, and ignores a path that is overridden', async (t) => {
+  const env = { TELEPATHINE_PERSIST_SHARED: '"/overridden"', TELEPATHINE_APPS: '"false"\r' }
+  const { cwd, script } = await startIn(t, ['peer', ':0', '--persist-shared', 'shared'], env)
+  t.notMatch(await warningsAtStart(t, script), 'part of the path')
+  t.match(script.lines[0], / is up$/)
+  t.ok(script.lines.includes(`  saves to:    ${join(cwd, 'shared')}`))
+})
+
+t.test('ncserver warns once about a mistaken socketdir', async (t) => {
+  const config = JSON.stringify({ socketdir: '"s"', connecttonet: false, channels: { control: {} } })
+  const { script } = await startIn(t, ['ncserver', await scriptFile(t, config, 'json')])
+  t.match(await warningsAtStart(t, script), /^[^\n]+\.json: socketdir treats the quotes [^\n]+\n$/)
 })
 
 t.test('ncserver warns about its config file', async (t) => {

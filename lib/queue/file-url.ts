@@ -1,0 +1,27 @@
+/** The `file:` URL of a queue in a directory. It is separate from `queue.ts` so that the CLI can load it cheaply. */
+import { refuse } from '../common/arguments.js'
+
+/** The path in a `file:` URL, which may be relative. @throws TelepathineError `ERR_OPTION` */
+export function pathOf(url: string): string {
+  const parsed = parseFileUrl(url)
+  if (parsed !== undefined) return parsed.path
+  throw refuse('queue url', url, 'file:./folder or file:///folder, with %25 for a %')
+}
+
+/** The path in a valid `file:` URL, both as written and decoded. */
+export function parseFileUrl(url: string): { readonly written: string; readonly path: string } | undefined {
+  if (!url.startsWith('file:')) return undefined
+  const written = url.replace(/^file:(\/\/(?=\/))?/, '')
+  // `file:///C:/queue` has a slash before the drive
+  const path = process.platform === 'win32' ? decoded(written).replace(/^\/(?=[a-z]:)/i, '') : decoded(written)
+  return path !== '' && !path.startsWith('//') && !path.includes('\0') ? { written, path } : undefined
+}
+
+/** Empty if the text has an invalid escape sequence. */
+function decoded(text: string): string {
+  try {
+    return decodeURIComponent(text)
+  } catch {
+    return ''
+  }
+}
