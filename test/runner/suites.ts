@@ -53,7 +53,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   network: ['test/cluster/namespaces.', 'test/cluster/proxies.', 'test/socketio/recovery/recovery.deep.'],
   kubernetes: ['test/kubernetes/'],
   browser: ['test/build/site/', 'test/dashboard/', 'test/cluster/chat.'],
-  'programs-examples': ['test/docs.', 'test/examples.', 'test/cluster/apps.'],
+  'programs-examples': ['test/docs.', 'test/examples.', 'test/cluster/apps.', 'test/cluster/guide-startup.'],
   'programs-commands': ['test/cli/'],
   'guides-install': ['test/readme.'],
   'long-core': ['test/gossip/', 'test/host/', 'test/net/', 'test/common/', 'test/cluster/authority.'],

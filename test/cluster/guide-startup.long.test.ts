@@ -1,0 +1,62 @@
+/** How the programs in the guides behave during startup. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import t from 'tap'
+import { Telepathine } from '../../lib/index.js'
+import { fileMs } from '../fixtures/limits.js'
+import { readPage } from '../fixtures/markdown.js'
+import { Newcomer } from '../fixtures/newcomer.js'
+import { childEnv, freePorts } from '../fixtures/script.js'
+
+t.jobs = 2
+t.setTimeout(fileMs)
+
+/** Sends SIGTERM as soon as the program yields for the first time. */
+const earlySignal = "queueMicrotask(() => process.kill(process.pid, 'SIGTERM'))\n"
+
+/** The guides whose programs are meant to be deployed in containers. */
+const programs = ['durable', 'machines', 'persistence', 'postgres', 'service', 'stopping'].flatMap((page) =>
+  readPage(`docs/${page}.md`)
+    .blocks.filter(({ code }) => /^\/\/ \w+\.m?js\n/.test(code) && code.includes("'SIGTERM'"))
+    .map(({ code, line }) => ({ name: `docs/${page}.md:${line}`, code })),
+)
+
+for (const { name, code } of programs) {
+  t.test(`${name} exits cleanly on a SIGTERM during startup`, async (t) => {
+    const env = { PORT: '0', ADDRESS: '127.0.0.1', DATA_DIR: 'data', SESSION_SECRET: 'secret' }
+    const secrets = { NETWORK_KEY: 'dev-only-network-key', HTTP_TOKEN: 'dev-only-token' }
+    const newcomer = await Newcomer.create(t, { ...env, ...secrets, DATABASE_URL: 'file:queue' })
+    for (const each of ['express', 'express-session', 'express-rate-limit', 'socket.io']) await newcomer.link(each)
+    writeFileSync(join(newcomer.folder, 'program.mjs'), earlySignal + code)
+    const running = newcomer.start(`node program.mjs 0 ${code.includes('[port, directory]') ? 'data' : ''}`)
+    t.equal(await running.ended, 0, running.output)
+  })
+}
+
+t.test('starts.js continues counting after both of its processes have stopped', async (t) => {
+  const blocks = readPage('docs/persistence.md').blocks
+  const newcomer = await Newcomer.create(t)
+  await newcomer.follow(blocks.find(({ code }) => code.startsWith('// starts.js'))!)
+  const terminals = blocks.find(({ code }) => code.startsWith('node starts.js'))!
+  await newcomer.follow(terminals)
+  await newcomer.leave()
+  await newcomer.follow({ ...terminals, prints: 'Start number 4' })
+})
+
+t.test("the StatefulSet's startup probe waits for both DNS and the port", async (t) => {
+  const manifest = readPage('docs/machines.md').blocks.find(({ code }) => code.startsWith('# stateful.yaml'))!.code
+  const port = await freePorts(1)
+  const command = /getent .*?(?='\] }$|$)/m.exec(manifest)![0].replace('9000', String(port))
+  const passes = async (listed: string): Promise<boolean> => {
+    const env = { ...childEnv(), POD_IP: '10.0.0.1', PATH: `${dirname(process.execPath)}:${process.env['PATH']}` }
+    const probe = spawn('sh', ['-c', `getent() { echo ${listed}; }; ${command}`], { env, stdio: 'ignore' })
+    return (await once(probe, 'exit'))[0] === 0
+  }
+  t.notOk(await passes('10.0.0.1'), 'the port is closed while the data is loading')
+  const peer = await new Telepathine(port, [], { http: { token: 'dev-only-token', private: true } }).start().ready()
+  t.teardown(() => peer.stop())
+  t.notOk(await passes('10.0.0.2'))
+  t.ok(await passes('10.0.0.1'))
+})
