@@ -104,6 +104,19 @@ t.test('an exit saves everything if an older copy has replaced the file', async 
   t.strictSame(await disks.read(), { c: 1 })
 })
 
+t.test('an exit with unsaved writes saves everything if the directory has been moved away', async (t) => {
+  const disks = new Disks(t)
+  const code = `import { renameSync } from 'node:fs'
+    const peer = await create().start().ready()
+    peer.counter('c').add()
+    await peer.flushShared()
+    renameSync(process.argv[2], process.argv[2] + '.moved')
+    peer.map('m').set('last', 1)
+    process.exit()`
+  t.equal(await (await spawn(t, disks, code)).ended, 0)
+  t.strictSame([await disks.read(), disks.warnings], [{ last: 1, c: 1 }, []])
+})
+
 t.test("an exit with nothing to save doesn't recreate a removed directory", async (t) => {
   const disks = new Disks(t)
   const code = `import { rmSync } from 'node:fs'

@@ -1,6 +1,8 @@
 import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import type { Directory } from '../../../lib/common/disk/directory.js'
+import { systemClock } from '../../../lib/common/time/clock.js'
+import { StallWatch } from '../../../lib/maps/persistence/stall-watch.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Simulation } from '../../../simulation/index.js'
 import { Disk } from '../../../simulation/world/disk.js'
@@ -79,4 +81,14 @@ t.test('a stop waits for its final save, and says so', async (t) => {
   await peer.stop({ timeoutMS: 1_000 })
   t.ok(sim.now() - startedAt >= 60_000)
   t.equal(lines.length, 1)
+})
+
+t.test("fake timers that outrun a healthy disk don't cause a report", async (t) => {
+  const timers = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+  const report = sinon.spy()
+  const work = new StallWatch(systemClock, report).during(() => Promise.resolve())
+  timers.tick(60_000)
+  await work
+  timers.restore()
+  t.equal(report.callCount, 0)
 })
