@@ -1,5 +1,5 @@
 import type { Directory } from '../../common/disk/directory.js'
-import { type Clock, hasFakeTimers } from '../../common/time/clock.js'
+import { type Clock, systemClock } from '../../common/time/clock.js'
 
 export const stallCheckMs = 5_000
 /** The disk is reported once no operation has finished for this long. */
@@ -50,13 +50,16 @@ export class StallWatch {
   async during<T>(work: () => Promise<T>): Promise<T> {
     let finished = this.#finishedOperations
     let waitedMs = 0
+    let checkedAt = process.uptime()
     const check = (): void => {
-      // Counting checks instead of reading the clock keeps a blocked event loop from looking like a stalled disk.
+      cancel = this.#clock.after(stallCheckMs, check)
+      // A test can advance fake timers by minutes while a healthy disk is working. They don't affect the uptime.
+      if (this.#clock === systemClock && (process.uptime() - checkedAt) * 1_000 < stallCheckMs / 2) return
+      checkedAt = process.uptime()
+      // Counting checks instead of adding up time keeps a blocked event loop from looking like a stalled disk.
       waitedMs = finished === this.#finishedOperations ? waitedMs + stallCheckMs : 0
       finished = this.#finishedOperations
-      cancel = this.#clock.after(stallCheckMs, check)
-      // A test can advance fake timers by minutes while a healthy disk is working.
-      if (waitedMs >= stallMs && !hasFakeTimers(this.#clock)) this.#report(waitedMs === stallMs)
+      if (waitedMs >= stallMs) this.#report(waitedMs === stallMs)
     }
     let cancel = this.#clock.after(stallCheckMs, check)
     try {

@@ -117,6 +117,26 @@ t.test('an exit with unsaved writes saves everything if the directory has been m
   t.strictSame([await disks.read(), disks.warnings], [{ last: 1, c: 1 }, []])
 })
 
+t.test("an exit keeps its last writes if another run has merged its file, and a snapshot doesn't fit", async (t) => {
+  const disks = new Disks(t)
+  const code = `import fs from 'node:fs'
+    import { syncBuiltinESMExports } from 'node:module'
+    const peer = await create().start().ready()
+    peer.map('large').set('key', 'x'.repeat(100_000))
+    await peer.flushShared()
+    await (await create().start().ready()).stop()
+    const { writeFileSync } = fs
+    fs.writeFileSync = (fd, bytes) => {
+      if (bytes.length > 10_000) throw Object.assign(new Error('the disk is full'), { code: 'ENOSPC' })
+      writeFileSync(fd, bytes)
+    }
+    syncBuiltinESMExports()
+    peer.map('m').set('last', 1)
+    process.exit()`
+  t.equal(await (await spawn(t, disks, code)).ended, 0)
+  t.strictSame(await disks.read(), { last: 1 })
+})
+
 t.test("an exit with nothing to save doesn't recreate a removed directory", async (t) => {
   const disks = new Disks(t)
   const code = `import { rmSync } from 'node:fs'
