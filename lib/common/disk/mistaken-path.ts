@@ -26,6 +26,7 @@ export function mistakeInPath(setting: string, written: string, path = written):
   const strays = [
     quoted.test(written.trim()) && 'quotes',
     written !== written.trim() && 'surrounding whitespace',
+    /[\r\n]/.test(written.trim()) && 'line break',
     /^file:/i.test(unwrapped(written).trim()) && 'file: prefix',
   ].filter((each) => each !== false)
   if (strays.length === 0) return undefined

@@ -12,6 +12,7 @@ t.test('a warning names the setting, the directory in use and the remedy', async
   const cases = {
     'the quotes': ['"/data"', "'/data'", '"/data', '"/data"/shared', "'/data'/shared", '/app/"/data"', '"C:\\data"'],
     'the surrounding whitespace': [' /data', '/data ', '/data\r', '/data\n', '\t/data', '\uFEFF/data', ' '],
+    'the line break': ['/data\r/shared'],
     'the file: prefix': ['file:/data', 'file:///data', 'file:data', 'FILE:./data'],
     'the quotes and the surrounding whitespace and the file: prefix': ['"file:/data"\r'],
   }
