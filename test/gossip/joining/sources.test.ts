@@ -88,3 +88,18 @@ long('frequent short-lived clients do not slow down later joins', async (t) => {
   }
   t.ok(times[7]! <= 2 * times[0]!, `${times.join(', ')} ms`)
 })
+
+seeded('a join waits for saved data that is still arriving when the whole cluster starts', 3, async (t, seed) => {
+  const sim = await formed(t, { peers: 3, seed, options: { persistShared: './data' } })
+  sim.crash(0)
+  for (const i of range(1_200)) sim.peers[1]!.map('m').set(`k${i}`, text(1_000))
+  await sim.run(3_000)
+  for (const i of [1, 2]) sim.crash(i)
+  await sim.run(10_000)
+  const empty = range(3).map((i) => sim.restart(i))[0]!
+  sim.network.throttle(0, { receiveBytesPerSecond: 100_000 })
+  let result: object | undefined
+  void empty.joined().then(() => (result = { missing: 1_200 - empty.map('m').size, isComplete: empty.isComplete }))
+  await runUntil(sim, () => result !== undefined)
+  t.strictSame(result, complete)
+})
