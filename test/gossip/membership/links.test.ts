@@ -2,8 +2,10 @@ import t from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
+import { seeded } from '../../fixtures/long.js'
 import { Cluster } from '../fixtures/cluster.js'
 import { fail, ringOf } from '../fixtures/failures.js'
+import { formed, range, runUntil } from '../fixtures/narrow.js'
 
 for (const [size, count] of [
   [12, 5],
@@ -57,3 +59,20 @@ t.test('a call is not lost in a connection to the former process of a machine th
   serve(sim.restart(0))
   t.strictSame(await callAll(), ['answer'])
 })
+
+for (const leavers of [1, 2]) {
+  seeded(`${leavers} of ${leavers + 1} peers hand off their counters over a slow link`, 5, async (t, seed) => {
+    const sim = await formed(t, { peers: leavers + 1, seed })
+    const [reader, ...others] = sim.peers as [Telepathine, ...Telepathine[]]
+    sim.partition([0])
+    for (const i of range(300)) others[i % leavers]!.counter(`views ${i}`).add(100)
+    await sim.run(8_000)
+    sim.heal()
+    sim.network.throttle(0, { receiveBytesPerSecond: 10_000 })
+    while (!others.every((peer) => peer.livePeers().includes(reader.name))) await sim.run(10)
+    let stopped = 0
+    for (const peer of others) void peer.stop().then(() => stopped++)
+    await runUntil(sim, () => stopped === leavers)
+    t.equal(reader.counterNames().length, 300)
+  })
+}
