@@ -14,9 +14,10 @@ export class Connections {
   /** Called when a connection to a peer has opened. */
   linkUp(peer: string, now: number): void {
     if (this.#run.running === undefined) return
-    const { links, pulls, tables, broadcast, seeds } = this.#run.running
+    const { links, pulls, transfers, tables, broadcast, seeds } = this.#run.running
     if (links.isConnected(peer)) {
       pulls.interrupted(peer)
+      transfers.interrupted(peer)
       tables.reconnected(peer)
     }
     links.opened(peer)

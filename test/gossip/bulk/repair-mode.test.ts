@@ -23,7 +23,7 @@ function setting() {
   memberList.setCapabilities(receiver, ownCapabilities.bytes)
   const deps = { memberList, legacyMode: new LegacyMode(memberList) }
   const after = (from: number) => [{ member: self, from }]
-  const usual = { receiver, needs: after(0), fitsDatagram: false, canPull: true, hasJoined: true }
+  const usual = { receiver, needs: after(0), fitsDatagram: false, canPull: true, owesLocalLog: false }
   const choose = (situation = {}) => chooseRepairMode(deps, { ...usual, ...situation })
   return { deps, self, receiver, after, choose, meetLegacyPeer: () => meet(2) }
 }
@@ -31,7 +31,7 @@ function setting() {
 t.test('entries that fit in a datagram are always sent inline', async (t) => {
   const { choose, meetLegacyPeer } = setting()
   meetLegacyPeer()
-  t.strictSame(choose({ fitsDatagram: true, canPull: false, hasJoined: false }), { kind: 'inline' })
+  t.strictSame(choose({ fitsDatagram: true, canPull: false, owesLocalLog: true }), { kind: 'inline' })
 })
 
 t.test('a larger repair is offered only if the receiver can pull', async (t) => {
@@ -41,15 +41,15 @@ t.test('a larger repair is offered only if the receiver can pull', async (t) => 
 
 t.test('a joining peer pushes its log to a receiver that has none of it', async (t) => {
   const { choose, after } = setting()
-  t.strictSame(choose({ hasJoined: false }), push('localLog'))
-  t.strictSame(choose({ hasJoined: false, needs: after(1) }), offer)
+  t.strictSame(choose({ owesLocalLog: true }), push('localLog'))
+  t.strictSame(choose({ owesLocalLog: true, needs: after(1) }), offer)
 })
 
 t.test('everything is pushed until the last legacy peer has left or been forgotten', async (t) => {
   for (const how of ['dead', 'left'] as const) {
     const { deps, choose, meetLegacyPeer } = setting()
     const legacy = meetLegacyPeer()
-    t.strictSame(choose({ hasJoined: false }), push('all'))
+    t.strictSame(choose({ owesLocalLog: true }), push('all'))
     deps.memberList.stop(legacy, how, 0)
     t.strictSame(choose(), how === 'dead' ? push('all') : offer)
     deps.memberList.forget(legacy, 0)

@@ -1,6 +1,6 @@
 import t, { type Test } from 'tap'
 import { long, seeded } from '../../fixtures/long.js'
-import { formed, range, runUntil, throttle } from '../fixtures/narrow.js'
+import { Arrivals, formed, range, runUntil, throttle } from '../fixtures/narrow.js'
 
 const text = (bytes: number): string => 'x'.repeat(bytes)
 const bytesPerMs = 100
@@ -102,4 +102,21 @@ seeded('a join waits for saved data that is still arriving when the whole cluste
   void empty.joined().then(() => (result = { missing: 1_200 - empty.map('m').size, isComplete: empty.isComplete }))
   await runUntil(sim, () => result !== undefined)
   t.strictSame(result, complete)
+})
+
+seeded('a joining peer sends its log to each seed once', 5, async (t, seed) => {
+  const sim = await formed(t, { peers: 3, seed, latencyMs: [10, 11] })
+  const servers = [...sim.peers]
+  for (const server of servers) for (const i of range(25)) server.set(`k${i}`, text(4_000))
+  await sim.run(1_000)
+  const arrivals = new Arrivals(t)
+  const peer = sim.add()
+  sim.network.throttle(3, { sendBytesPerSecond: 125_000, receiveBytesPerSecond: 2e6 })
+  for (const i of range(25)) peer.set(`k${i}`, text(4_000))
+  await sim.run(8_000)
+  for (const server of servers) {
+    t.equal(server.getRemoteKeys(peer.name).length, 25)
+    const bytes = arrivals.bytes({ self: server.name, peer: peer.name })
+    t.ok(bytes < 120_000, `${bytes} bytes`)
+  }
 })

@@ -1,0 +1,41 @@
+import t from 'tap'
+import { Cluster } from '../fixtures/cluster.js'
+
+const logBytes = 50_000
+
+/** A joining peer with a large log, and a partner whose connection is open. */
+function setting() {
+  const cluster = new Cluster()
+  const { now } = cluster
+  const peer = cluster.add().start(1)
+  const { gossip } = peer
+  for (let i = 0; i < 10; i++) peer.set(`k${i}`, 'x'.repeat(logBytes / 10))
+  const partner = cluster.add()
+  gossip.connections.linkUp(partner.name, now)
+  /** Delivers the partner's first request, and returns whether the response contains the whole log. */
+  const isPushed = (incarnation = 1): boolean => {
+    const asker = cluster.add({}, partner.name).gossip
+    asker.start(partner.name, incarnation, now)
+    asker.seeds.add(peer.name)
+    asker.tick(now)
+    for (const { parts, via } of asker.takeEffects().sends) gossip.receive(Buffer.concat(parts), via, partner.name, now)
+    gossip.tick(now)
+    return Buffer.concat(gossip.takeEffects().sends.flatMap(({ parts }) => parts)).length > logBytes
+  }
+  return { connections: gossip.connections, name: partner.name, now, isPushed }
+}
+
+t.test('a joining peer pushes its log once, however often a partner requests it', async (t) => {
+  const { isPushed } = setting()
+  t.strictSame([isPushed(), isPushed(), isPushed()], [true, false, false])
+})
+
+t.test('a joining peer pushes its log again if the first push may have been lost', async (t) => {
+  const { connections, name, now, isPushed } = setting()
+  isPushed()
+  connections.linkUp(name, now)
+  t.ok(isPushed(), 'the connection was replaced')
+  connections.linkDown(name, 'closed', now)
+  t.ok(isPushed(), 'the connection closed')
+  t.ok(isPushed(2), 'the partner restarted')
+})
