@@ -16,6 +16,9 @@ function setting() {
   const requests = {
     dial: (address: string, now: number) => dialled.push([now, address]),
     sendBeacon: (address: string) => called.push(address),
+    probe: () => {},
+    get: () => ({ purpose: 'probe', partner: nameOf(1) }),
+    close: () => {},
   } as unknown as Requests
   const deps = { config: defaultConfig, memberList, random: seededRandom(1), effects: new EffectQueue(), requests }
   const seeds = new Seeds({ ...deps, tables: undefined as never })
@@ -30,7 +33,17 @@ function setting() {
     return dialled.splice(0)
   }
   const names = (end: number): string[] => dials(end).map(([, name]) => name)
-  return { memberList, world, seeds, meet, dials, names, called }
+  /** Lets the next dial to peer 1 fail. */
+  const refuse = (): void => {
+    while (dials(world.now + 50).length === 0);
+    seeds.failed(nameOf(1), world.now)
+  }
+  /** Delivers a probe response from peer 1, and returns whether that reported it as blocked. */
+  const respond = (): boolean => {
+    seeds.takeProbeAnswer(1, undefined, 'datagram')
+    return deps.effects.take().notices.some(({ kind }) => kind === 'rejected')
+  }
+  return { memberList, world, seeds, meet, dials, names, called, refuse, respond }
 }
 
 t.test('a seed is dialled at once, then after growing pauses of up to a second', async (t) => {
@@ -151,4 +164,26 @@ t.test('two seeds that refuse each other pause between dials, also if no datagra
   cluster.run(15_000)
   t.ok(Math.max(...counts.slice(10)) <= 4, counts.join(' '))
   t.match(a.reported('rejected').at(-1), { from: b.name, cause: 'blocked' })
+})
+
+t.test('a seed is reported as blocked only if a dial fails that started after it had responded', async (t) => {
+  const { seeds, refuse, respond } = setting()
+  seeds.add(nameOf(1), 'given')
+  for (let i = 0; i < 3; i++) refuse()
+  t.strictSame([respond(), respond(), respond()], [false, false, false])
+  refuse()
+  t.ok(respond())
+})
+
+t.test('a probe response that arrives after the connection opened is not held against a restarted seed', async (t) => {
+  const { memberList, seeds, meet, refuse, respond } = setting()
+  seeds.add(nameOf(1), 'given')
+  refuse()
+  seeds.connected(nameOf(1))
+  respond()
+  const member = meet(1)
+  seeds.answered(nameOf(1), member)
+  memberList.stop(member, 'left', 0)
+  refuse()
+  t.notOk(respond())
 })
