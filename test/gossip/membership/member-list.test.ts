@@ -301,3 +301,11 @@ t.test('after a split, notices have reported what differs, however long it took'
     t.strictSame(set.toSorted(), isForgotten ? ['added', 'changed', 'same'] : ['added', 'changed'])
   }
 })
+
+t.test('a joining peer remembers a whole list of logs that it need not wait for, within a limit', async (t) => {
+  const { memberList } = new Home({ maxPeers: 6_000 })
+  memberList.isJoining = true
+  const ids = Array.from({ length: 11_000 }, (_, id) => id)
+  for (const id of ids) memberList.addPast(id)
+  t.equal(ids.filter((id) => memberList.isPast(id)).length, 4_096 + 6_000)
+})
