@@ -19,7 +19,15 @@ import type { Plan } from './plan.js'
 import { formatPlan, readPlan } from './plan-file.js'
 import { run } from './run.js'
 import { shrink, withFewerSteps } from './shrink.js'
-import { applySwitches, hasRecentFaults, hasSilentGaps, isEarlyRelease, isOldRelease, switchesFor } from './switches.js'
+import {
+  applySwitches,
+  hasDiscoveryFaults,
+  hasRecentFaults,
+  hasSilentGaps,
+  isEarlyRelease,
+  isOldRelease,
+  switchesFor,
+} from './switches.js'
 import { Tally } from './tally.js'
 
 interface Options {
@@ -74,6 +82,7 @@ const avoidable = switchesFor(
   releases.some(isOldRelease),
   releases.some(isEarlyRelease),
   releases.some(hasSilentGaps),
+  releases.some(hasDiscoveryFaults),
 )
 const active = avoidable.filter((name) => !options.allow.includes(name))
 

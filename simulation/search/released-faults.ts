@@ -3,7 +3,7 @@
  * this order and before those of `open-faults.ts`.
  */
 import { mayFail } from './calls/plan.js'
-import type { Plan, StartStep, Step } from './plan.js'
+import { defaultLimits, type Plan, type StartStep, type Step } from './plan.js'
 import {
   commands,
   commandsIn,
@@ -11,6 +11,7 @@ import {
   excuseReleases,
   has,
   limits,
+  mostRunning,
   rangeOf,
   runningAfter,
   settle,
@@ -44,6 +45,17 @@ const noCallKeys = commands((command) => {
   const { key: _, ...rest } = command
   return rest
 })
+
+/** Bugs of the releases up to 1.8.0. */
+export const discoveryFaults: Readonly<Record<string, Switch>> = {
+  /** A joining peer reports the end of its partial copy as the end of the log, so others treat later events as new. */
+  'concurrent-join-hears-old-events': 'concurrentJoin',
+  /** With signed logs, a forgotten peer returns only on direct contact, which is rare unless it is a neighbor. */
+  'signed-peers-return-slowly': when(
+    ({ world, steps }) => world.signed === true && mostRunning(steps) > 5,
+    limits(({ forgetAfterMS }) => ({ forgetAfterMS: Math.max(forgetAfterMS, defaultLimits.forgetAfterMS) })),
+  ),
+}
 
 /** Bugs of the releases up to 1.7.0. Both are in the receiver. */
 export const silentGaps: Readonly<Record<string, Switch>> = {

@@ -2,10 +2,17 @@ import type { Release } from '../release.js'
 import type { Rule } from './model/rules.js'
 import { openFaults } from './open-faults.js'
 import type { Plan } from './plan.js'
-import { earlyFaults, recentFaults, releasedFaults, silentGaps } from './released-faults.js'
+import { discoveryFaults, earlyFaults, recentFaults, releasedFaults, silentGaps } from './released-faults.js'
 import type { Switch } from './rewrite.js'
 
-const switches = { ...earlyFaults, ...releasedFaults, ...recentFaults, ...silentGaps, ...openFaults }
+const switches = {
+  ...earlyFaults,
+  ...releasedFaults,
+  ...recentFaults,
+  ...silentGaps,
+  ...discoveryFaults,
+  ...openFaults,
+}
 
 /** Whether a release is 1.0.0 or 1.1.0. */
 export function isEarlyRelease({ Telepathine }: Release): boolean {
@@ -32,18 +39,25 @@ export function hasSilentGaps({ Telepathine }: Release): boolean {
   return !('flushShared' in Telepathine.prototype)
 }
 
+/** Whether a release is 1.8.0 or earlier, and so has the `discoveryFaults`. No part of the API shows that. */
+export function hasDiscoveryFaults({ version = '' }: Release): boolean {
+  return /^1\.[0-8]\./.test(version)
+}
+
 /** The names of the faults that a run must avoid. */
 export function switchesFor(
   isBesideRecentFaults: boolean,
   isBesideOldRelease = isBesideRecentFaults,
   isBesideEarlyRelease = isBesideOldRelease,
   isBesideSilentGaps = isBesideRecentFaults,
+  isBesideDiscoveryFaults = isBesideSilentGaps,
 ): string[] {
   return Object.keys({
     ...(isBesideEarlyRelease && earlyFaults),
     ...(isBesideOldRelease && releasedFaults),
     ...(isBesideRecentFaults && recentFaults),
     ...(isBesideSilentGaps && silentGaps),
+    ...(isBesideDiscoveryFaults && discoveryFaults),
     ...openFaults,
   })
 }

@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import t from 'tap'
 import { present, releaseIn } from '../../../simulation/release.js'
 import { formatPlan, readPlan, type KeptPlan } from '../../../simulation/search/plan-file.js'
-import { recentFaults, silentGaps } from '../../../simulation/search/released-faults.js'
-import { hasRecentFaults, hasSilentGaps, lacksPulls } from '../../../simulation/search/switches.js'
+import { discoveryFaults, recentFaults, silentGaps } from '../../../simulation/search/released-faults.js'
+import { hasDiscoveryFaults, hasRecentFaults, hasSilentGaps, lacksPulls } from '../../../simulation/search/switches.js'
 import { besideReleases, releasedPackage, releases } from '../../fixtures/release.js'
 import { search } from './fixtures/search.js'
 
@@ -44,6 +44,7 @@ t.test('fixed seeds break no rule with signed logs', async (t) => {
 const lastAffected = [
   ...Object.keys(recentFaults).map((name) => ({ name, version: '1.5.0', commit: '8a3ce06' })),
   ...Object.keys(silentGaps).map((name) => ({ name, version: '1.7.0', commit: '84d611b' })),
+  ...Object.keys(discoveryFaults).map((name) => ({ name, version: '1.8.0', commit: '882367a' })),
 ]
 
 for (const { name, version, commit } of lastAffected) {
@@ -56,10 +57,11 @@ for (const { name, version, commit } of lastAffected) {
   })
 }
 
-t.test('the switches for 1.5.0 and 1.7.0 hide no fault of a later release', async (t) => {
+t.test('the switches for 1.5.0, 1.7.0 and 1.8.0 hide no fault of a later release', async (t) => {
   t.notOk(hasRecentFaults(await releaseIn(await releasedPackage('4c08375'))))
   t.notOk(hasRecentFaults(present))
   t.notOk(hasSilentGaps(present))
+  for (const release of [present, { ...present, version: '1.10.0' }]) t.notOk(hasDiscoveryFaults(release))
 })
 
 t.test('only releases up to 1.6.0 are excused on low-bandwidth links', async (t) => {
