@@ -16,6 +16,11 @@ const lastStopMs = 1_100
 /** How long a rejection stays in effect. Until it expires, new peers wait for the rejected peer instead of founding. */
 const rejectionMs = 30_000
 
+interface Write {
+  readonly bytes: number
+  until: number
+}
+
 /** The results of `joined()`, and the `stop()` of a lone peer. `holders.ts` knows what a peer must hold then. */
 export class Joining implements Part {
   readonly #truth: Truth
@@ -26,7 +31,10 @@ export class Joining implements Part {
   readonly #warned = new Set<Process>()
   /** When a seed last rejected each process. */
   readonly #rejectedAt = new Map<Process, number>()
-  #writtenBytes = 0
+  /** The values and events that were written, and when each was replaced or expires. Only kept with small buffers. */
+  readonly #writes: Write[] = []
+  /** The latest write of each process to each key. */
+  readonly #latest = new Map<string, Write>()
 
   constructor(truth: Truth, check: Check) {
     this.#truth = truth
@@ -35,7 +43,7 @@ export class Joining implements Part {
 
   take(fact: Fact, process: Process): void {
     if (/^(set|deleted|added|said|saw)$/.test(fact.is)) this.#writers.add(process)
-    if (fact.is === 'set' || fact.is === 'said') this.#writtenBytes += fact.bytes
+    if (this.#truth.world.thresholds.queuedBytesHigh !== undefined) this.#recordWrite(fact)
     if (fact.is === 'set' || fact.is === 'added') this.#setters.add(process)
     else if (fact.is === 'started') for (const set of [this.#setters, this.#warned]) set.delete(process)
     else if (fact.is === 'unshared') this.#warned.add(process)
@@ -47,19 +55,47 @@ export class Joining implements Part {
     }
   }
 
+  #recordWrite(fact: Fact): void {
+    if (fact.is === 'said') this.#writes.push({ bytes: fact.bytes, until: fact.at + fact.durationMs })
+    if (fact.is !== 'set' && fact.is !== 'deleted') return
+    const id = `${fact.by} ${fact.space} ${fact.key}`
+    const replaced = this.#latest.get(id)
+    if (replaced !== undefined) replaced.until = Math.min(replaced.until, fact.at)
+    if (fact.is === 'deleted') return
+    const write = { bytes: fact.bytes, until: fact.at + fact.ttlMs }
+    this.#writes.push(write)
+    this.#latest.set(id, write)
+  }
+
   #checkTime(process: Process): void {
     const truth = this.#truth
     if (!truth.isExact || (process.isReleased && !truth.isCalm)) return this.#check.excuse('joinTime')
     const ms = truth.now - process.startedAt
-    const limit = (truth.isCalm ? joinMs : troubledJoinMs) + truth.delaySince(process.startedAt) + this.#transferMs
+    const delayMs = truth.delaySince(process.startedAt) + this.#transferMs(process)
+    const limit = (truth.isCalm ? joinMs : troubledJoinMs) + delayMs
     this.#check('joinTime', ms <= limit, () => `${process.label} took ${ms} ms`)
   }
 
-  /** A lowered `queuedBytesHigh` also shrinks the simulated kernel's buffers, which limit the bytes per round trip. */
-  get #transferMs(): number {
+  /**
+   * A lowered `queuedBytesHigh` also shrinks the simulated kernel's buffers. A link then delivers one bufferful per
+   * one-way latency, which limits how fast a process can copy the data that was current during its join.
+   */
+  #transferMs({ startedAt }: Process): number {
     const { thresholds, latencyMs } = this.#truth.world
-    const roundTrips = this.#writtenBytes / kernelBufferBytes(thresholds.queuedBytesHigh ?? Infinity)
-    return roundTrips * 2 * latencyMs[1]
+    const bytes = this.#writes.reduce((sum, write) => sum + (write.until > startedAt ? write.bytes : 0), 0)
+    return (bytes / kernelBufferBytes(thresholds.queuedBytesHigh ?? Infinity)) * latencyMs[1]
+  }
+
+  /** Whether a process's seeds lead to a peer that a rejection kept from completing until just now. */
+  #awaitsRejected(process: Process, others: readonly Process[]): boolean {
+    const truth = this.#truth
+    // After its rejection expires, a peer still has to query the members, found the cluster and respond.
+    const recoveryMs = graceMs + (truth.isExact ? 20 * truth.world.latencyMs[1] : patienceMs)
+    const since = Math.max(process.startedAt, truth.now - recoveryMs) - rejectionMs
+    const reached = new Set([process])
+    for (const each of reached) for (const other of others) if (each.hasSeed(other)) reached.add(other)
+    reached.delete(process)
+    return [...reached].some((seed) => (this.#rejectedAt.get(seed) ?? -Infinity) >= since)
   }
 
   #checkResult(process: Process, { isComplete, isFounder }: FactOf<'joined'>): void {
@@ -71,9 +107,8 @@ export class Joining implements Part {
       this.#check('rejected', !isComplete, () => `${label} is complete, although its seeds reject it`)
     }
     if (!isComplete) {
-      const isTroubled = (other: Process): boolean =>
-        other.endings > 0 || (this.#rejectedAt.get(other) ?? -Infinity) + rejectionMs >= startedAt
-      const hadTrouble = !truth.reach.isFaultless(startedAt) || others.some(isTroubled)
+      const hadFault = !truth.reach.isFaultless(startedAt) || others.some(({ endings }) => endings > 0)
+      const hadTrouble = hadFault || this.#awaitsRejected(process, others)
       return this.#check('founding', hadTrouble, () => `${label} has given up without a fault`)
     }
     if (isFounder === true || process.metAt.size === 0) this.#founded(process, others)
