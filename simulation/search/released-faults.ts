@@ -52,7 +52,7 @@ export const discoveryFaults: Readonly<Record<string, Switch>> = {
   'concurrent-join-hears-old-events': 'concurrentJoin',
   /** With signed logs, a forgotten peer returns only on direct contact, which is rare unless it is a neighbor. */
   'signed-peers-return-slowly': when(
-    ({ world, steps }) => world.signed === true && mostRunning(steps) > 5,
+    (plan) => plan.world.signed === true && mostRunning(plan.steps) > 5,
     limits(({ forgetAfterMS }) => ({ forgetAfterMS: Math.max(forgetAfterMS, defaultLimits.forgetAfterMS) })),
   ),
 }
