@@ -137,3 +137,16 @@ seeded('a peer that joins through a joining seed receives no old events for curr
   await sim.run(5_000)
   t.strictSame([heard.length, heard.at(-1)], [1, 'new'])
 })
+
+seeded("a join doesn't give up while its requests wait behind its own writes in the OS buffers", 3, async (t, seed) => {
+  const sim = await formed(t, { peers: 3, seed, latencyMs: [10, 11] })
+  for (const server of sim.peers) for (const i of range(25)) server.set(`k${i}`, text(4_000))
+  await sim.run(2_000)
+  const peer = sim.add()
+  sim.network.throttle(3, { sendBytesPerSecond: 125_000, receiveBytesPerSecond: 40_000 })
+  for (const i of range(40)) peer.set(`k${i}`, text(4_000))
+  let isComplete: boolean | undefined
+  void peer.joined().then(() => (isComplete = peer.isComplete))
+  await runUntil(sim, () => isComplete !== undefined)
+  t.ok(isComplete)
+})
