@@ -76,3 +76,16 @@ for (const leavers of [1, 2]) {
     t.equal(reader.counterNames().length, 300)
   })
 }
+
+seeded('a handoff succeeds if its first part takes longer than the first timeout', 3, async (t, seed) => {
+  const sim = await formed(t, { peers: 2, seed })
+  const [reader, leaver] = sim.peers as [Telepathine, Telepathine]
+  sim.partition([1])
+  leaver.map('m').set('large', 'x'.repeat(75_000))
+  await sim.run(8_000)
+  sim.heal()
+  sim.network.throttle(0, { receiveBytesPerSecond: 20_000 })
+  while (leaver.livePeers().length === 0) await sim.run(10)
+  await leaver.stop()
+  t.ok(reader.map('m').has('large'))
+})
