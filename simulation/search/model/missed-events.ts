@@ -17,6 +17,10 @@ export class MissedEvents implements Part {
   readonly #accounts = new Map<Process, Map<string, Account>>()
   /** An event from before its sender's `start` event can expire without ever being published. */
   readonly #listening = new Set<Process>()
+  /** The names at which an incarnation has ended. */
+  readonly #endedNames = new Set<string>()
+  /** By receiver, the names whose latest `peer:new` may have been about such an incarnation, since it wasn't alive. */
+  readonly #metDeparted = new Map<Process, Set<string>>()
 
   constructor(truth: Truth, check: Check) {
     this.#truth = truth
@@ -27,11 +31,18 @@ export class MissedEvents implements Part {
     switch (fact.is) {
       case 'listening':
         return void this.#listening.add(process)
+      case 'peer:new':
+        if (this.#endedNames.has(fact.peer)) entryOf(this.#metDeparted, process, () => new Set()).add(fact.peer)
+        return
+      case 'peer:start':
+        return void this.#metDeparted.get(process)?.delete(fact.peer)
       case 'joined':
         return void this.#accounts.set(process, new Map())
       case 'stopping':
       case 'killed':
         this.#listening.delete(process)
+        this.#endedNames.add(process.name)
+        this.#metDeparted.delete(process)
         this.#accounts.delete(process)
         for (const accounts of this.#accounts.values()) accounts.delete(process.name)
         return
@@ -68,7 +79,8 @@ export class MissedEvents implements Part {
 
   /** The known issue has its own rule, so that its switch hides nothing else. */
   #ruleFor(receiver: Process, sender: Process): Rule {
-    if ((receiver.metAt.get(sender.name) ?? -Infinity) > sender.startedAt) return 'eventCounted'
+    const hasMet = (receiver.metAt.get(sender.name) ?? -Infinity) > sender.startedAt
+    if (hasMet && this.#metDeparted.get(receiver)?.has(sender.name) !== true) return 'eventCounted'
     // Peers compare their start times in whole milliseconds.
     if (sender.startedAt < receiver.startedAt + 1) return 'olderSender'
     // An earlier release doesn't publish its age, so a wrong clock makes it look like an older sender.
