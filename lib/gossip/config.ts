@@ -47,6 +47,8 @@ export interface GossipConfig {
   readonly maxStateBytes: number
   /** Bound on the values of all shared tables, for own writes. Undefined: it depends on the number of peers. */
   readonly maxSharedBytes?: number | undefined
+  /** Whether writer IDs pass between peers; see `tables/id-handoff.ts`. */
+  readonly counterHandoff: boolean
   /** Seed of the hash tables for keys. It is random, so that no sender can choose keys that collide. */
   readonly hashSeed: number
   /** Bound on the events of one peer that are kept for others. The oldest are dropped first. */
@@ -97,6 +99,7 @@ export const defaultConfig: GossipConfig = {
   maxKeyBytes: 1_024,
   maxValueBytes: 8 << 20,
   maxStateBytes: 64 << 20,
+  counterHandoff: false,
   hashSeed: 0,
   maxEventBytes: 64 << 20,
   maxPeers: 20_000,

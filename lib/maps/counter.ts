@@ -5,14 +5,8 @@ import type { Table } from '../gossip/tables/table.js'
 import { encodeValue } from '../common/codec/values.js'
 import { afterListenerChange, type Handle, type Handles } from './handles.js'
 import { printAs } from './printing.js'
-import { shareAt, shareBytesMax } from './share-sums.js'
+import { shareAt, shareBytesMax, sharesMax } from './share-sums.js'
 import type { SharedTables } from './shared-tables.js'
-
-/**
- * Number of shares from which on no further process can add to a counter. Shares outlive their processes, so a process
- * that crashes and restarts for days would fill the memory of all peers.
- */
-export const sharesMax = 100_000
 
 /** The events emitted by a {@link Counter}. */
 export interface CounterEvents {
@@ -89,33 +83,33 @@ export class Counter extends EventEmitter<CounterEvents> {
     this.#shared.peer.checkName(this.name, 'name')
     if (!Number.isFinite(amount)) throw refuse('amount', amount, 'a finite number', 'ERR_VALUE')
     const table = this.#table
-    const { origin } = this.#shared
-    if (table !== undefined && table.size >= sharesMax && this.#shared.read(table, origin) === undefined) {
+    const writerId = this.#shared.peer.gossip.writerIds.use()
+    if (table !== undefined && table.size >= sharesMax && this.#shared.read(table, writerId) === undefined) {
       throw refuse(`number of processes that added to ${this.name}`, table.size, `below ${sharesMax}`, 'ERR_TOO_LARGE')
     }
-    const former = table === undefined ? 0 : shareAt(table, table.find(origin))
+    const former = table === undefined ? 0 : shareAt(table, table.find(writerId))
     const share = former + amount
     // Only a huge amount needs a check of the sum: near the largest number, rounding absorbs any smaller amount.
     const isRisky = table !== undefined && Math.abs(amount) > 1e290
     if (!Number.isFinite(share) || (isRisky && !this.#shared.sums.staysFinite(table, former, share))) {
       throw refuse('amount', amount, `a number that keeps ${this.name} finite`, 'ERR_VALUE')
     }
-    return this.#shared.write(this.#writable(), origin, encodeValue(share, shareBytesMax, headBytes), undefined)
+    return this.#shared.write(this.#writable(), writerId, encodeValue(share, shareBytesMax, headBytes), undefined)
   }
 
   /**
    * Deletes the counter on all peers, which resets it to 0 and frees each process's share of the total. You can keep
    * using it afterward. If a process adds to the counter after the deletion but before learning of it, that process's
-   * entire share is kept.
+   * entire share is kept. To reset a counter that is in use, call `add(-counter.value)` from one process instead.
    *
    * @returns `true` if any process had added to the counter.
    * @throws A `TelepathineError` with code `ERR_OVERLOAD` or `ERR_STOPPED`.
    */
   delete(): boolean {
     this.#shared.peer.checkName(this.name, 'name')
-    const origins = [...this.#shared.keys(this.#table)]
-    for (const origin of origins) this.#shared.delete(this.#writable(), origin)
-    return origins.length > 0
+    const writerIds = [...this.#shared.keys(this.#table)]
+    for (const writerId of writerIds) this.#shared.delete(this.#writable(), writerId)
+    return writerIds.length > 0
   }
 
   #writable(): Table {

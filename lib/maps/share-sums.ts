@@ -7,6 +7,11 @@ import { ExactSum } from './exact-sum.js'
 
 /** Most bytes of an encoded share. */
 export const shareBytesMax = 64
+/**
+ * A counter with this many shares accepts no new writers. Shares outlive their processes, so a process that crashes and
+ * restarts for days would otherwise fill the memory of all peers.
+ */
+export const sharesMax = 100_000
 
 /**
  * The sums of a peer's counters. A counter has a share for each process that ever added to it. So one with more than a

@@ -172,12 +172,19 @@ export class Shared implements PeerObserver {
     }
   }
 
+  started(): void {
+    this.tables.setRunning(true)
+  }
+
   stopping(): void {
+    this.tables.setRunning(false)
     this.tracked.stop()
   }
 
   notices(batch: readonly Notice[]): void {
     this.tracked.notices(batch)
+    // The check may have been waiting for the join.
+    this.tables.checkGrowth()
   }
 }
 

@@ -123,7 +123,8 @@ export class Leaving {
     const isAwaited = lacking.some((each) => this.#questions.get(each)?.wasLive === true || now < politeUntil)
     const isSeeking = !isKept && memberList.liveCount === 0 && this.#seeksSuccessor(now)
     const isPolite = (this.isUnheard || this.#deps.exchanges.awaitsStrangers) && now < politeUntil
-    if (now >= this.#until || (!isAwaited && !isSeeking && !isPolite)) {
+    const awaitsHeir = this.#deps.tables.idHandoff?.awaitsHeir(now) === true
+    if (now >= this.#until || (!isAwaited && !isSeeking && !isPolite && !awaitsHeir)) {
       this.#unconfirmed = lacking.map(({ name }) => name)
       this.#nextCheck = Infinity
     } else this.#nextCheck = Math.min(this.#until, this.#ask(now), now < politeUntil ? politeUntil : Infinity)

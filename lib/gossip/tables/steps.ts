@@ -14,9 +14,22 @@ import type { Outbox } from '../spread/outbox.js'
  * Unless `held` requests them, the source skips entries that a log will still deliver, since logs preserve write order.
  *
  * An empty receiver starts with `held`. A peer that may have entries that another is missing sends it an `offer` with
- * its checksum. If the sender is leaving, it then waits for `holds`.
+ * its checksum. If the sender is leaving, it then waits for `holds`. The remaining steps pass writer IDs between
+ * peers; see `id-handoff.ts`.
  */
-export const Step = { groups: 1, buckets: 2, held: 3, entries: 4, busy: 5, offer: 6, holds: 7 } as const
+export const Step = {
+  groups: 1,
+  buckets: 2,
+  held: 3,
+  entries: 4,
+  busy: 5,
+  offer: 6,
+  holds: 7,
+  claimsIds: 8,
+  ids: 9,
+  hasIds: 10,
+  wantsId: 11,
+} as const
 
 export type Step = (typeof Step)[keyof typeof Step]
 

@@ -11,7 +11,7 @@ t.test("restarts cause a warning long before the limit, and the guide's recipe e
   for (; disks.warnings.length === 0; runs++) {
     await run((peer) => 'abcdefgh'.split('').map((name) => peer.counter(name).add()))
   }
-  t.equal(runs, 16, 'the limit allows about 66')
+  t.equal(runs, 15, 'the limit allows about 66')
   t.match(disks.warnings, [/counter shares use about \d+ of the 65536 bytes .*collapse the counters/])
   const [recipe] = readPage('docs/persistence.md').blocks.filter(({ code }) => code.includes('./new-data'))
   const code = recipe!.code

@@ -1,0 +1,214 @@
+import type { Random } from '../../common/pure/random.js'
+import type { Member } from '../membership/member.js'
+import type { MemberList } from '../membership/member-list.js'
+import type { Outbox } from '../spread/outbox.js'
+import type { Reader } from '../wire/bytes.js'
+import type { Fetching } from './fetching.js'
+import { beginStep, Step } from './steps.js'
+import type { Sums } from './sums.js'
+import { readIds, writeIds, type WriterIds } from './writer-ids.js'
+
+/** The key that a peer has in its log while it holds spare IDs. */
+export const sparesKey = '\0vspares'
+
+/** How long a joining peer waits for an ID. It still accepts one that arrives later. */
+const requestTimeoutMs = 2_000
+/** How long a leaving peer waits for its heir to acknowledge the IDs. */
+const ackTimeoutMs = 1_000
+
+/** The dependencies of {@link IdHandoff}. */
+export interface IdHandoffDeps {
+  readonly ids: WriterIds
+  readonly sums: Sums
+  readonly memberList: MemberList
+  readonly outbox: Outbox
+  readonly random: Random
+  readonly fetching: Pick<Fetching, 'want' | 'isBusy'>
+  /** Sets or deletes `sparesKey` in the local log. */
+  advertiseSpares(hasSpares: boolean, now: number): void
+  /** Called when a request for an ID has been settled, with or without one. */
+  requestSettled(now: number): void
+}
+
+/** A joining peer's request. `id` is set while the ID waits for its holder's tables. */
+interface IdRequest {
+  readonly holder: Member
+  id?: string
+}
+
+/**
+ * The `counterHandoff` option: passes writer IDs from leaving peers to joining ones, through a peer that keeps running.
+ *
+ *     leaving peer            heir                      joining peer
+ *       offer   ──────────▶
+ *               ◀──────────   claimsIds
+ *       ids     ──────────▶
+ *               ◀──────────   hasIds
+ *                                        ◀──────────    wantsId
+ *                             ids        ──────────▶    then a deep repair, unless the checksums match
+ *
+ * Two rules keep the totals exact, and neither depends on clocks or failure detection:
+ *
+ * 1. A peer forgets an ID before sending it, and sends it once, over a connection. A failure can lose it, but can't
+ *    duplicate it.
+ * 2. A peer accepts an ID only when it has the tables that the sender had after it stopped using that ID. The receiver
+ *    checks this itself, because the sender can't know whether the process at an address has been replaced.
+ */
+export class IdHandoff {
+  readonly #deps: IdHandoffDeps
+  /** The leaving members whose final tables this peer had before it started leaving itself. */
+  readonly #claimed = new WeakSet<Member>()
+  #request: IdRequest | undefined
+  /** Set while `Joining` waits for an ID. */
+  #search: { readonly until: number; readonly asked: Set<Member> } | undefined
+  #isLeaving = false
+  #heir: Member | undefined
+  /** The number of messages that the heir has yet to acknowledge, and when to stop waiting. */
+  #unacked = 0
+  #ackDeadline = -Infinity
+
+  constructor(deps: IdHandoffDeps) {
+    this.#deps = deps
+  }
+
+  // ---- joining
+
+  /** The last step of joining, which chooses the writer ID. Returns whether the peer must keep waiting. */
+  seek(now: number): boolean {
+    if (this.#isLeaving) return false
+    const { ids } = this.#deps
+    const { until, asked } = (this.#search ??= { until: now + requestTimeoutMs, asked: new Set() })
+    if (ids.needsId && now < until && (this.#continueRequest() || this.#askNextHolder(asked, now))) return true
+    this.#search = undefined
+    ids.joined()
+    this.#advertise(now)
+    return false
+  }
+
+  /** Returns whether a request can still succeed. Restarts its repair if that was abandoned. */
+  #continueRequest(): boolean {
+    if (this.#request?.holder.isLive !== true) return false
+    if (this.#request.id !== undefined && !this.#deps.fetching.isBusy) this.#fetchTables(this.#request.holder)
+    return true
+  }
+
+  #askNextHolder(asked: Set<Member>, now: number): boolean {
+    const { memberList, outbox, random } = this.#deps
+    const holders = memberList.members().filter((member) => {
+      const canAsk = member.isLive && member !== memberList.self && !asked.has(member)
+      return canAsk && member.space?.get(sparesKey, now) !== undefined
+    })
+    if (holders.length === 0) return false
+    const holder = holders[random.below(holders.length)] as Member
+    asked.add(holder)
+    this.#request = { holder }
+    outbox.stream('repair', holder.name, [beginStep(outbox, Step.wantsId, 0).take()])
+    return true
+  }
+
+  #onResponse(request: IdRequest, id: string | undefined, sum: number, now: number): void {
+    if (id === undefined) return this.#settleRequest(now)
+    request.id = id
+    if (sum === this.#deps.sums.deep) this.fetched(request.holder, now)
+    else this.#fetchTables(request.holder)
+  }
+
+  #fetchTables(holder: Member): void {
+    this.#deps.fetching.want(holder.name, { isDeep: true, isOffered: true, requestedIdFrom: holder })
+  }
+
+  /** Called when this peer has all entries that a holder had when it sent the requested ID. */
+  fetched(holder: Member, now: number): void {
+    if (this.#request?.holder !== holder || this.#request.id === undefined) return
+    this.#deps.ids.inherit(this.#request.id)
+    this.#settleRequest(now)
+  }
+
+  #settleRequest(now: number): void {
+    this.#request = undefined
+    this.#deps.requestSettled(now)
+  }
+
+  // ---- holding spares
+
+  /** Records that this peer has a leaving member's final tables, and is about to send it `claimsIds`. */
+  claim(leaver: Member): void {
+    this.#claimed.add(leaver)
+  }
+
+  /** Handles `ids`. Throws `Malformed`. */
+  onIds(sender: Member, reader: Reader, now: number): void {
+    const { ids, outbox } = this.#deps
+    const sum = reader.u32()
+    const received = readIds(reader)
+    const request = this.#request
+    if (this.#claimed.has(sender)) {
+      ids.addSpares(received)
+      outbox.stream('repair', sender.name, [beginStep(outbox, Step.hasIds, 0).take()])
+      if (this.#isLeaving) this.#sendToHeir(now)
+      else this.#advertise(now)
+    } else if (request?.holder === sender && request.id === undefined) this.#onResponse(request, received[0], sum, now)
+  }
+
+  /** Handles `wantsId`. The sender is still joining, so it may not be a member yet. */
+  onRequest(sender: string, now: number): void {
+    this.#send(sender, this.#isLeaving ? [] : this.#deps.ids.takeSpares(1))
+    this.#advertise(now)
+  }
+
+  #advertise(now: number): void {
+    // The leave message must remain the last entry in the log.
+    if (!this.#isLeaving) this.#deps.advertiseSpares(this.#deps.ids.hasSpares, now)
+  }
+
+  #send(to: string, ids: readonly string[]): void {
+    const { outbox, sums } = this.#deps
+    const writer = beginStep(outbox, Step.ids, 0)
+    writer.u32(sums.deep)
+    writeIds(writer, ids)
+    outbox.stream('repair', to, [writer.take()])
+  }
+
+  // ---- leaving
+
+  /** Must be called before the first offer. IDs that find no heir stay with this peer, for its next start. */
+  beginLeave(): void {
+    this.#isLeaving = true
+    this.#request = undefined
+    this.#deps.ids.retire()
+  }
+
+  /**
+   * Handles `claimsIds`. The heir is the first live member to claim the IDs. It already has their shares, so it can
+   * pass them on even if it starts leaving before they arrive.
+   */
+  onClaim(sender: Member, now: number): void {
+    if (this.#heir?.isLive === true || !sender.isLive) return
+    this.#heir = sender
+    this.#unacked = 0
+    this.#sendToHeir(now)
+  }
+
+  #sendToHeir(now: number): void {
+    const { ids } = this.#deps
+    if (this.#heir === undefined || !ids.hasSpares) return
+    this.#send(this.#heir.name, ids.takeSpares(Infinity))
+    this.#unacked++
+    this.#ackDeadline = now + ackTimeoutMs
+  }
+
+  /** Handles `hasIds`. */
+  onAck(sender: Member): void {
+    if (sender === this.#heir) this.#unacked--
+  }
+
+  /** Called when the connection to a peer closes. */
+  disconnected(peer: string): void {
+    if (peer === this.#heir?.name) this.#unacked = 0
+  }
+
+  /** Whether IDs are in flight to the heir. Stopping now could lose them, or let a successor start too early. */
+  awaitsHeir(now: number): boolean {
+    return this.#unacked > 0 && now < this.#ackDeadline
+  }
+}

@@ -1,0 +1,106 @@
+import type { Random } from '../../common/pure/random.js'
+import { Malformed, type Reader, type Writer } from '../wire/bytes.js'
+
+/** The maximum number of spare IDs in a peer, and of IDs in a message. Any additional ones are discarded. */
+export const maxSpareIds = 1_024
+/** An ID consists of two 32-bit numbers in base 36. */
+const maxIdBytes = 14
+const idPattern = /^[0-9a-z]{2,}$/
+
+/**
+ * The writer IDs that this process holds. A counter's shares are keyed by writer ID, so two holders of one ID would
+ * overwrite each other's increments. Only the `counterHandoff` option moves IDs between processes; see `id-handoff.ts`.
+ *
+ * The local tables have the latest shares of every ID here. Both are retained when the peer stops.
+ */
+export class WriterIds {
+  /** Whether this process has created an ID before it had joined. */
+  hasCreatedEarly = false
+  readonly #random: Random
+  #current: string | undefined
+  /** The most recent one is used first, so that rarely used counters have shares under as few IDs as possible. */
+  readonly #spares: string[] = []
+  #hasJoined = false
+
+  constructor(random: Random) {
+    this.#random = random
+  }
+
+  /** Returns the ID for an increment, and chooses it on first use. */
+  use(): string {
+    return (this.#current ??= (this.#hasJoined ? this.#spares.pop() : undefined) ?? this.#create())
+  }
+
+  #create(): string {
+    const part = (): string => this.#random.below(2 ** 32).toString(36)
+    this.hasCreatedEarly ||= !this.#hasJoined
+    return part() + part()
+  }
+
+  get all(): string[] {
+    return this.#spares.concat(this.#current ?? [])
+  }
+
+  get hasSpares(): boolean {
+    return this.#spares.length > 0
+  }
+
+  /** Whether the peer would have to create an ID, or keep one that it created before joining. */
+  get needsId(): boolean {
+    return !this.hasSpares && (!this.#hasJoined || this.#current === undefined)
+  }
+
+  /**
+   * Switches to a spare ID, if there is one. Before the join, the peer may not know that the ID's shares have been
+   * deleted, and an increment would bring them back.
+   */
+  joined(): void {
+    if (!this.#hasJoined) this.#current = this.#spares.pop() ?? this.#current
+    this.#hasJoined = true
+  }
+
+  /**
+   * Turns the current ID into a spare, so that its shares no longer change, even if the application restarts the peer
+   * and increments a counter. An ID from before the join stays here: it has few shares, and its next holder would add
+   * one to every counter.
+   */
+  retire(): void {
+    const retired = this.#hasJoined ? this.#current : undefined
+    this.#hasJoined = false
+    if (retired === undefined) return
+    this.#current = undefined
+    this.addSpares([retired])
+  }
+
+  /** Accepts a requested ID. If it arrives after the join, it replaces the ID that was created in the meantime. */
+  inherit(id: string): void {
+    if (this.#spares.includes(id)) return
+    if (this.#hasJoined) this.#current = id
+    else this.addSpares([id])
+  }
+
+  addSpares(ids: readonly string[]): void {
+    for (const id of ids) {
+      if (this.#spares.length < maxSpareIds && id !== this.#current && !this.#spares.includes(id)) this.#spares.push(id)
+    }
+  }
+
+  /** Removes and returns up to `count` spares. */
+  takeSpares(count: number): string[] {
+    return this.#spares.splice(Math.max(0, this.#spares.length - count))
+  }
+}
+
+export function writeIds(writer: Writer, ids: readonly string[]): void {
+  writer.varint(ids.length)
+  for (const id of ids) writer.text(id)
+}
+
+/** Throws `Malformed`. */
+export function readIds(reader: Reader): string[] {
+  return Array.from({ length: reader.length(maxSpareIds) }, () => {
+    const id = reader.rareText(maxIdBytes)
+    if (!idPattern.test(id)) throw new Malformed('not a writer ID')
+    return id
+  })
+}

@@ -1,0 +1,102 @@
+import t from 'tap'
+import { encodeValue } from '../../lib/common/codec/values.js'
+import { headBytes } from '../../lib/gossip/tables/record.js'
+import type { Telepathine, TelepathineOptions } from '../../lib/index.js'
+import { Shared } from '../../lib/maps/shared.js'
+import { portOf } from '../../lib/peer/port.js'
+import { Simulation } from '../../simulation/index.js'
+
+const maxSharedBytes = 1 << 16
+
+/** A cluster whose peers log their warnings about shares. A fifth of the limit is about 106 shares. */
+async function start(peers: number, options: TelepathineOptions = {}) {
+  const warnings: string[] = []
+  const logger = { warn: (line: string) => line.includes('shares') && warnings.push(line), info() {} }
+  const sim = new Simulation({ peers, options: { maxSharedBytes, logger, ...options } })
+  await sim.run(2_000)
+  return { sim, warnings }
+}
+
+function addToAll(peer: Telepathine, counters = 20): void {
+  for (let i = 0; i < counters; i++) peer.counter(`views ${i}`).add()
+}
+
+/** Replaces the second peer until there is a warning. Returns the number of processes that it took. */
+async function restartUntilWarned(
+  { sim, warnings }: Awaited<ReturnType<typeof start>>,
+  { addsAt = 'joined', crashes = false }: { addsAt?: 'ready' | 'joined'; crashes?: boolean } = {},
+): Promise<number> {
+  let processes = 0
+  for (; warnings.length === 0 && processes < 12; processes++) {
+    if (!crashes) await sim.peers[1]!.stop()
+    void sim.restart(1)[addsAt]().then(addToAll)
+    await sim.run(200)
+  }
+  return processes
+}
+
+for (const persistShared of [false, 'data'] as const) {
+  t.test(`restarts cause a warning that names the option (persistShared: ${persistShared})`, async (t) => {
+    const cluster = await start(2, { persistShared })
+    t.equal(await restartUntilWarned(cluster), 7, 'the limit allows 26')
+    t.equal(cluster.warnings.length, 2, 'one from each peer')
+    t.match(cluster.warnings[0], /counter shares use about 14880 of the 65536 bytes .*enable the counterHandoff option/)
+  })
+}
+
+t.test('with counterHandoff, graceful restarts cause no warning', async (t) => {
+  const cluster = await start(2, { counterHandoff: true })
+  await restartUntilWarned(cluster)
+  t.strictSame(cluster.warnings, [])
+})
+
+t.test('with counterHandoff, one share per peer causes no warning, even when it is loaded from disk', async (t) => {
+  const { sim, warnings } = await start(8, { counterHandoff: true, persistShared: 'data' })
+  for (const peer of sim.peers) addToAll(peer, 40)
+  await sim.run(1_000)
+  await sim.peers[7]!.stop()
+  void sim.restart(7).joined().then(addToAll)
+  await sim.run(1_000)
+  t.strictSame(warnings, [])
+})
+
+t.test('with counterHandoff, a process that adds before it has joined says so', async (t) => {
+  const cluster = await start(2, { counterHandoff: true })
+  await restartUntilWarned(cluster, { addsAt: 'ready' })
+  const own = cluster.warnings.filter((line) => line.includes(`${cluster.sim.peers[1]!.name}:`))
+  t.match(own, [/call add\(\) before they have joined, as this one did; .*await joined\(\)/])
+  t.notMatch(cluster.warnings.join(), /enable the/)
+})
+
+t.test('with counterHandoff, the warning lists the other causes if this process waited for the join', async (t) => {
+  const cluster = await start(2, { counterHandoff: true })
+  await restartUntilWarned(cluster, { crashes: true })
+  t.equal(cluster.warnings.length, 2)
+  for (const line of cluster.warnings)
+    t.match(line, /although counterHandoff is on: .*exit without stop\(\).*shared\.md\)/)
+})
+
+t.test('deleted shares and counters with a single share cause no warning', async (t) => {
+  const { sim, warnings } = await start(2)
+  for (let i = 0; i < 200; i++) sim.peers[0]!.counter(`single ${i}`).add()
+  for (let round = 0; round < 8; round++) {
+    for (const peer of sim.peers) addToAll(peer, 50)
+    await sim.run(100)
+    for (let i = 0; i < 50; i++) sim.peers[0]!.counter(`views ${i}`).delete()
+    await sim.run(100)
+  }
+  t.strictSame(warnings, [])
+})
+
+t.test('a single counter causes a warning at 50,000 shares', async (t) => {
+  const { sim, warnings } = await start(1, { maxSharedBytes: 256 << 20 })
+  const peer = sim.peers[0]!
+  const { tables } = portOf(peer).owned(Shared)!
+  const table = tables.create('C', 'visits')
+  for (let i = 1; i < 50_000; i++) tables.write(table, `process ${i}`, encodeValue(1, 64, headBytes), undefined)
+  await sim.run(10)
+  t.strictSame(warnings, [])
+  peer.counter('visits').add()
+  await sim.run(10)
+  t.match(warnings, [/"visits" has 50000 of at most 100000 shares/])
+})
