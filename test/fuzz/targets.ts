@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { isShared } from '../../lib/gossip/state/entry.js'
 import type { Gossip } from '../../lib/gossip/gossip.js'
-import { sumBytes, sumStart } from '../../lib/common/pure/hash.js'
 import { TelepathineError } from '../../lib/common/errors.js'
 import { offersNetworkKey } from '../../lib/net/auth/client-hello.js'
 import { FrameDecoder } from '../../lib/net/tcp/frame.js'
@@ -17,6 +16,8 @@ import { readHead, toParts, writeHead } from '../../lib/socketio/frame.js'
 import { Inbox } from '../../lib/socketio/inbox.js'
 import { decodeMessage, encodeMessage } from '../../lib/socketio/message.js'
 import { Cluster } from '../gossip/fixtures/cluster.js'
+import { withSum } from '../gossip/fixtures/writer-ids.js'
+import { idHandoff, idHandoffInputs } from './id-handoff.js'
 import { inOpenPull, withoutToken, type Framing } from './open-pull.js'
 import { loadSavedFile, savedFiles } from './saved-files.js'
 
@@ -34,6 +35,7 @@ const messages = recorded()
 export const targets: Readonly<Record<string, Target>> = {
   gossip: { seeds: messages, make: () => gossip() },
   pulls: { seeds: messages.flatMap(withoutToken), make: () => gossip(inOpenPull()) },
+  ids: { seeds: idHandoffInputs(), make: idHandoff },
   values: { seeds: values(), make: () => readValue },
   frames: { seeds: streams(), make: () => readFrames },
   hello: { seeds: [helloFrame()], make: () => readHello },
@@ -108,13 +110,6 @@ function gossip(frame: Framing = { wrap: (bytes) => [bytes], sent: () => {} }): 
     )
     assert.equal(Buffer.from(machine.view.get(name, 'mine', now)?.value ?? []).toString(), 'still')
   }
-}
-
-function withSum(bytes: Uint8Array): Uint8Array {
-  const result = Buffer.alloc(bytes.length + 4)
-  result.set(bytes)
-  result.writeUInt32BE(sumBytes(sumStart, bytes) >>> 0, bytes.length)
-  return result
 }
 
 function values(): Uint8Array[] {

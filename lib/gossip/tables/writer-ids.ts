@@ -18,6 +18,8 @@ export class WriterIds {
   hasCreatedEarly = false
   readonly #random: Random
   #current: string | undefined
+  /** The ID that this process has created, until it is retired. It serves again after `stop()` and `start()`. */
+  #created: string | undefined
   /** The most recent one is used first, so that rarely used counters have shares under as few IDs as possible. */
   readonly #spares: string[] = []
   #hasJoined = false
@@ -34,11 +36,12 @@ export class WriterIds {
   #create(): string {
     const part = (): string => this.#random.below(2 ** 32).toString(36)
     this.hasCreatedEarly ||= !this.#hasJoined
-    return part() + part()
+    return (this.#created ??= part() + part())
   }
 
   get all(): string[] {
-    return this.#spares.concat(this.#current ?? [])
+    const created = this.#created === this.#current ? undefined : this.#created
+    return this.#spares.concat(this.#current ?? [], created ?? [])
   }
 
   get hasSpares(): boolean {
@@ -69,6 +72,7 @@ export class WriterIds {
     this.#hasJoined = false
     if (retired === undefined) return
     this.#current = undefined
+    if (retired === this.#created) this.#created = undefined
     this.addSpares([retired])
   }
 
