@@ -33,6 +33,7 @@ function startWorkers() {
 async function serve() {
   const join = (port) => new Telepathine(port, [`:${PORT}`], { cluster: 'workers' }).start().ready()
   const peer = await join(Number(PORT)).catch(() => join(0))
+  await peer.joined()
   const visits = peer.counter('visits')
 
   const server = createServer((request, response) => {

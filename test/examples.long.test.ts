@@ -55,6 +55,7 @@ t.test('this file runs every example', async (t) => {
   t.strictSame(readdirSync(join(top, 'examples')).sort(), [
     'cache.js',
     'chat.js',
+    'collapse-counters.js', // runs in test/cluster/collapse-counters.long.test.ts
     'counter.js',
     'cron.js',
     'flexible', // runs in test/package/redis, which installs its package

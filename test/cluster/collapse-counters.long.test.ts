@@ -1,0 +1,64 @@
+/** Tests examples/collapse-counters.js. */
+import { existsSync, mkdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import type { Telepathine } from '../../lib/index.js'
+import { Script, scriptFile, sourceOf, top } from '../fixtures/script.js'
+import { Disks, hour } from '../maps/fixtures/persistent.js'
+
+const code = readFileSync(join(top, 'examples/collapse-counters.js'), 'utf8')
+const path = await scriptFile(t, code.replace("from 'telepathine'", `from '${sourceOf('telepathine')}'`))
+
+async function collapse(t: Test, ...args: string[]) {
+  const script = new Script(t, path, args)
+  return { exitCode: await script.ended, stdout: script.stdout, stderr: script.stderr }
+}
+
+t.test('restarts cause a warning long before the limit, and collapsing the counters ends it', async (t) => {
+  const disks = new Disks(t)
+  const run = (act: (peer: Telepathine) => unknown) => disks.run(act, 'a', { maxSharedBytes: 1 << 16 })
+  let runs = 0
+  for (; disks.warnings.length === 0; runs++) {
+    await run((peer) => 'abcdefgh'.split('').map((name) => peer.counter(name).add()))
+  }
+  t.equal(runs, 15, 'the limit allows about 66')
+  t.match(disks.warnings, [/counter shares use about \d+ of the 65536 bytes .*collapse the counters/])
+  // The script must also work once the limit is exceeded.
+  await disks.run((peer) => {
+    peer.map('large').set('key', 'x'.repeat(1 << 16))
+    peer.map('m').set('expiring', 1, Date.now() + hour)
+  })
+  const args = [disks.path('a'), disks.path('new'), 'telepathine', 'renamed']
+  t.strictSame(await collapse(t, ...args), { exitCode: 0, stdout: 'Copied maps: 2 counters: 8\n', stderr: '' })
+  t.match(await collapse(t, ...args), { exitCode: 1, stderr: /new already exists/ }, 'a second run is rejected')
+  disks.warnings.length = 0
+  const read = () => disks.run(undefined, 'new', { cluster: 'renamed', maxSharedBytes: 1 << 16 })
+  t.strictSame([await read(), disks.warnings], [{ expiring: 1, c: runs }, []])
+  disks.pass(2 * hour)
+  t.strictSame(await read(), { c: runs })
+})
+
+t.test('it copies data that needs raised limits, and keeps the cluster name by default', async (t) => {
+  const disks = new Disks(t)
+  const options = { cluster: 'shop', maxKeyBytes: 16 << 10, maxValueBytes: 32 << 20 }
+  const [key, length] = ['k'.repeat(16_000), 20 << 20]
+  await disks.run((peer) => peer.map('m').set(key, 'x'.repeat(length)), 'a', options)
+  t.match(await collapse(t, disks.path('a'), disks.path('new'), 'shop'), { exitCode: 0, stderr: /^$/ })
+  t.equal(String((await disks.run(undefined, 'new', options))[key]).length, length)
+})
+
+t.test('it explains a wrong argument, and creates no directory', async (t) => {
+  const disks = new Disks(t)
+  await disks.run((peer) => peer.counter('c').add(), 'a', { cluster: 'shop' })
+  mkdirSync(disks.path('empty'))
+  const target = disks.path('new')
+  const cases: [args: string[], exitCode: number, stderr: RegExp][] = [
+    [[disks.path('a')], 2, /^usage: /],
+    [[disks.path('a'), target, '--cluster', 'shop'], 2, /^usage: /],
+    [[disks.path('missing'), target], 1, /^no saved data in .*missing/],
+    [[disks.path('empty'), target], 1, /^no saved data in .*empty/],
+    [[disks.path('a'), target], 1, /belongs to the cluster .shop./],
+  ]
+  for (const [args, exitCode, stderr] of cases) t.match(await collapse(t, ...args), { exitCode, stderr })
+  t.notOk(existsSync(target))
+})
