@@ -9,6 +9,7 @@ import { writeFiles } from '../../apps/fixtures/hosts.js'
 import { until } from '../../fixtures/until.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { ask, served } from '../../http/fixtures/ask.js'
+import { counterShares } from '../../http/fixtures/counter-shares.js'
 import { freePorts, Script } from '../../fixtures/script.js'
 import { noPostgres, password, postgres } from '../../queue/fixtures/postgres.js'
 import { telepathine } from '../fixtures/run.js'
@@ -194,6 +195,37 @@ t.test('with --map, commands change a shared map at one peer and read it at anot
   await until(() => !one.map(name).has('mode'))
   t.strictSame([...one.map(name).keys()], ['a/b?'])
 })
+
+for (const [setting, flags, env, expectedShares] of [
+  ['--counter-handoff', ['--counter-handoff'], {}, [1, 1, 1]],
+  ['TELEPATHINE_COUNTER_HANDOFF', [], { TELEPATHINE_COUNTER_HANDOFF: 'true' }, [1, 1, 1]],
+  ['neither the flag nor the variable', [], {}, [1, 2, 3]],
+] as const) {
+  t.test(`with ${setting}, a restarted peer ${expectedShares[2] === 1 ? 'reuses its' : 'adds a'} share`, async (t) => {
+    const data = await folder(t)
+    const first = await freePorts(2)
+    const [seed, restarted] = [{ port: first }, { port: first + 1 }]
+    async function start(peer: { port: number }, ...seeds: string[]): Promise<Script> {
+      const args = ['peer', `:${peer.port}`, ...seeds, '--no-apps', '--data', data, ...flags]
+      const script = new Script(t, 'lib/cli/main.ts', args, env)
+      t.ok(await script.prints((lines) => lines.length > 0), script.stderr)
+      // The API also accepts additions before the peer has joined, and those create a share.
+      await until(async () => (await ask(peer, '/readyz')).status === 200)
+      return script
+    }
+
+    await start(seed)
+    for (const [restarts, shares] of expectedShares.entries()) {
+      const script = await start(restarted, `:${seed.port}`)
+      const counter = { name: 'visits', value: 5 * (restarts + 1) }
+      t.strictSame((await ask(restarted, '/counters/visits', { method: 'POST', json: 5 })).json, counter)
+      script.child.kill('SIGTERM')
+      t.strictSame([await script.ended, script.stderr], [0, ''])
+      t.strictSame((await ask(seed, '/counters')).json, { counters: [counter] })
+      t.equal(await counterShares(seed), shares, `shares after ${restarts} restarts`)
+    }
+  })
+}
 
 t.test('what is said and set can be followed', async (t) => {
   const peer = await served(t)
