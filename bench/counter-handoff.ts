@@ -1,0 +1,115 @@
+/**
+ * Measures `stop()` and the successor's `joined()` in a rolling restart of three peers with 100,000 counters, with and
+ * without the `counterHandoff` option. The aim is to take at most 1.2 times as long with it.
+ *
+ * - `idle`: no counter changes during the restart
+ * - `traffic`: each running peer adds to 1,000 random counters per second
+ *
+ * Without the option, each restart adds shares, which would slow down the next one. Every restart therefore gets a new
+ * cluster, in which each counter has exactly one share per peer.
+ *
+ *     node --import tsx bench/counter-handoff.ts [--quick] [idle traffic]
+ */
+import type { CounterHandoffCommands } from './children/counter-handoff.js'
+import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
+import { inTurns, type Values } from './lib/in-turns.js'
+import { readArguments, report, type Figure } from './lib/report.js'
+import { sleep, until } from './lib/time.js'
+
+type Process = Child<CounterHandoffCommands>
+
+/** The additions per second by each peer. */
+const parts = { idle: 0, traffic: 1_000 }
+const args = readArguments(Object.keys(parts))
+const peerCount = 3
+const counterCount = args.quick ? 2_000 : 100_000
+const shareCount = peerCount * counterCount
+/** The number of counters that the successor adds to, which shows whether it has inherited a writer ID. */
+const probeCount = 1_000
+/** Time after which the logs have dropped their copies of the initial writes. */
+const settleMs = args.quick ? 500 : 5_000
+const timeoutMs = 60_000
+
+const units = {
+  'joined() time': 'ms',
+  'stop() time': 'ms',
+  'CPU time of the joining peer': 'ms',
+  'received during the join': 'bytes',
+  'sent during the join': 'bytes',
+}
+type Quantity = keyof typeof units
+type Restart = Record<Quantity, number>
+const quantities = Object.keys(units) as Quantity[]
+
+async function compare(part: string, perSecond: number): Promise<Figure[]> {
+  async function measure(round: number): Promise<Values<string>> {
+    const isWithFirst = round % 2 === 0
+    const [first, second] = [await restart(isWithFirst, perSecond), await restart(!isWithFirst, perSecond)]
+    const [on, off] = isWithFirst ? [first, second] : [second, first]
+    return Object.fromEntries(
+      quantities.flatMap((name) => [
+        [`${name} without`, off[name]],
+        [`${name} with`, on[name]],
+        [`${name} ratio`, on[name] / off[name]],
+      ]),
+    )
+  }
+
+  const columns = await inTurns(args, { ours: async () => ({ measure }) }, { rounds: args.repetitions ?? 9 })
+  return quantities.flatMap((name) => [
+    { name: `${part}: ${name}, without the option`, unit: units[name], ...columns(`${name} without`) },
+    { name: `${part}: ${name}, with the option`, unit: units[name], ...columns(`${name} with`) },
+    { name: `${part}: ${name}, ratio per round`, unit: 'times', ...columns(`${name} ratio`) },
+  ])
+}
+
+/** Replaces one peer of a new cluster, and verifies the shares and the total. */
+async function restart(counterHandoff: boolean, perSecond: number): Promise<Restart> {
+  const peers = await spawnChildren<CounterHandoffCommands>(peerCount, 'counter-handoff')
+  const names: string[] = []
+  for (const peer of peers) names.push((await peer.call('join', names, counterHandoff)).name)
+  await Promise.all(peers.map((peer) => peer.call('addToEach', counterCount)))
+  await untilAllHave(peers, 'shares', shareCount)
+  if (perSecond > 0) for (const peer of peers) await peer.call('startTraffic', counterCount, perSecond)
+  await sleep(settleMs)
+
+  const leaver = peers.pop() as Process
+  const stopped = await leaver.call('stop')
+  await leaver.end()
+  const successor = await spawnChild<CounterHandoffCommands>('counter-handoff')
+  const joined = await successor.call('join', names.slice(0, -1), counterHandoff)
+  peers.push(successor)
+
+  await expectShares(successor, shareCount, 'after the join')
+  await successor.call('addToEach', probeCount)
+  await expectShares(successor, shareCount + (counterHandoff ? 0 : probeCount), 'after its first additions')
+  let total = stopped.added
+  for (const peer of peers) total += await peer.call('stopTraffic')
+  await untilAllHave(peers, 'total', total)
+  await endAll(peers)
+  return {
+    'joined() time': joined.ms,
+    'stop() time': stopped.ms,
+    'CPU time of the joining peer': joined.cpuMs,
+    'received during the join': joined.received,
+    'sent during the join': joined.sent,
+  }
+}
+
+async function expectShares(successor: Process, expected: number, when: string): Promise<void> {
+  const shares = await successor.call('shares')
+  if (shares !== expected) throw new Error(`the successor must have ${expected} shares ${when}, got ${shares}`)
+}
+
+async function untilAllHave(peers: readonly Process[], what: 'shares' | 'total', expected: number): Promise<void> {
+  for (const peer of peers) {
+    await until(`${what} of ${expected}`, async () => (await peer.call(what)) === expected, timeoutMs, 200)
+  }
+}
+
+const figures: Figure[] = []
+for (const [part, perSecond] of Object.entries(parts)) {
+  if (args.runs(part)) figures.push(...(await compare(part, perSecond)))
+}
+report('counter-handoff', figures, args)
+process.exit()
