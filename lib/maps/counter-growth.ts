@@ -47,11 +47,12 @@ export class CounterGrowth {
 
   /** Returns the warning, if one is due. */
   check(now: number): Report | undefined {
-    const { config, hasJoined } = this.#gossip.view
-    // With handoff, one share per peer is expected, and the number of peers is unknown until the join.
-    if (config.counterHandoff && !hasJoined) return undefined
+    const { view, tables, lastWrites } = this.#gossip
+    // The number of peers is unknown until the join. However, a short-lived process may never get that far, and without
+    // handoff, it adds to the shares on its disk every time.
+    if (!view.hasJoined && (view.config.counterHandoff || !lastWrites.areTablesSaved)) return undefined
     this.isCheckDue = false
-    const usage = this.#describeUsage(config.counterHandoff ? this.#gossip.tables.peersMost : 1)
+    const usage = this.#describeUsage(Math.max(tables.peersMost, view.liveWriterIds))
     if (usage === undefined || now < this.#warnedAt + repeatMs) return undefined
     this.#warnedAt = now
     return { code: 'ERR_TOO_LARGE', subject: 'counter shares', ...this.#explain(usage) }
@@ -61,9 +62,12 @@ export class CounterGrowth {
     if (this.#largest !== undefined) {
       return `the counter ${describe(this.#largest.name)} has ${this.#largest.size} of at most ${sharesMax} shares`
     }
-    if (!this.#isExcessive(this.#bytesBeyond(expectedShares))) return undefined
     const { limitBytes } = this.#gossip.tables.stats
-    return `counter shares use about ${this.#bytesBeyond(1)} of the ${limitBytes} bytes in maxSharedBytes`
+    const bytes = this.#bytesBeyond(1)
+    // Without handoff, the next deploy can double the shares, even if all of them are in use.
+    const couldFill = !this.#gossip.view.config.counterHandoff && 2 * bytes >= limitBytes
+    if (!couldFill && !this.#isExcessive(this.#bytesBeyond(expectedShares))) return undefined
+    return `counter shares use about ${bytes} of the ${limitBytes} bytes in maxSharedBytes`
   }
 
   #explain(usage: string): Pick<Report, 'cause' | 'remedy'> {

@@ -36,7 +36,7 @@ function victimIn(role: (typeof roles)[number]): (bytes: Uint8Array) => void {
   const { gossip } = victim
   if (role === 'joining') {
     // The sender advertises a spare, and never gets the request for it.
-    sender.set(sparesKey, '')
+    sender.set(sparesKey, '\0\x01')
     let isAsked = false
     intercept(sender, Step.wantsId, () => {
       isAsked = true

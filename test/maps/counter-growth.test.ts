@@ -38,9 +38,12 @@ async function restartUntilWarned(
 for (const persistShared of [false, 'data'] as const) {
   t.test(`restarts cause a warning that names the option (persistShared: ${persistShared})`, async (t) => {
     const cluster = await start(2, { persistShared })
-    t.equal(await restartUntilWarned(cluster), 7, 'the limit allows 26')
+    t.equal(await restartUntilWarned(cluster), 8, 'the limit allows 26')
     t.equal(cluster.warnings.length, 2, 'one from each peer')
-    t.match(cluster.warnings[0], /counter shares use about 14880 of the 65536 bytes .*enable the counterHandoff option/)
+    t.match(
+      cluster.warnings[0],
+      /counter shares use about 1\d{4} of the 65536 bytes .*enable the counterHandoff option/,
+    )
   })
 }
 
@@ -58,6 +61,27 @@ t.test('with counterHandoff, one share per peer causes no warning, even when it 
   void sim.restart(7).joined().then(addToAll)
   await sim.run(1_000)
   t.strictSame(warnings, [])
+})
+
+t.test('with counterHandoff, the spare shares after scaling down cause no warning', async (t) => {
+  const { sim, warnings } = await start(8, { counterHandoff: true })
+  for (const peer of sim.peers) addToAll(peer, 40)
+  for (const peer of sim.peers.slice(1)) await peer.stop()
+  void sim.restart(1).joined().then(addToAll)
+  await sim.run(1_000)
+  t.strictSame(warnings, [])
+})
+
+t.test('the shares of running peers cause a warning only if the next deploy could reach the limit', async (t) => {
+  const { sim, warnings } = await start(8)
+  for (const peer of sim.peers) addToAll(peer, 30)
+  await sim.run(1_000)
+  sim.add()
+  await sim.run(1_000)
+  t.strictSame(warnings, [])
+  for (const peer of sim.peers.slice(0, 8)) addToAll(peer, 40)
+  await sim.run(1_000)
+  t.equal(warnings.length, 9)
 })
 
 t.test('with counterHandoff, a process that adds before it has joined says so', async (t) => {

@@ -86,6 +86,19 @@ for (const [title, [deploy, peakPods]] of Object.entries(deploys)) {
   })
 }
 
+long('a rolling deploy adds no shares at a round-trip time of 400 ms', async (t) => {
+  const deployment = new Deployment(await start(4))
+  const { sim } = deployment
+  sim.network.set({ latencyMs: [190, 210] })
+  await deployment.serve([...sim.peers])
+  for (let i = 0; i < 8; i++) {
+    await sim.run(3_000)
+    await deployment.pods.shift()!.stop()
+    await deployment.serve([sim.restart(i % 4)])
+  }
+  t.equal(sharesOf(sim.peers[3]!), 5 * 4)
+})
+
 t.test('without the option, each process leaves a share', async (t) => {
   const deployment = new Deployment(await start(4, 1, { counterHandoff: undefined }))
   await deployment.serve([...deployment.sim.peers])
@@ -123,7 +136,7 @@ t.test('an increment between start() and the end of the previous shutdown is cou
   void pod.stop()
   // The heir has confirmed the tables by now, but its claim is still in flight.
   await sim.run(35)
-  t.notOk(writerIds.hasSpares)
+  t.equal(writerIds.spareCount, 0)
   pod.start().counter('views').add(10)
   await sim.run(5_000)
   t.strictSame([...sim.peers.map(totalOf), sharesOf(heir)], [111, 111, 2])

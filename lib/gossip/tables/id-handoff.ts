@@ -2,13 +2,14 @@ import type { Random } from '../../common/pure/random.js'
 import type { Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
 import type { Outbox } from '../spread/outbox.js'
+import { valueOf } from '../state/value-heap.js'
 import type { Reader } from '../wire/bytes.js'
 import type { Fetching } from './fetching.js'
 import { beginStep, Step } from './steps.js'
 import type { Sums } from './sums.js'
 import { readIds, writeIds, type WriterIds } from './writer-ids.js'
 
-/** The key that a peer has in its log while it holds spare IDs. */
+/** The key that a peer has in its log while it holds spare IDs. Its value is their number, in two bytes. */
 export const sparesKey = '\0vspares'
 
 /** How long a joining peer waits for an ID. It still accepts one that arrives later. */
@@ -24,8 +25,10 @@ export interface IdHandoffDeps {
   readonly outbox: Outbox
   readonly random: Random
   readonly fetching: Pick<Fetching, 'want' | 'isBusy'>
-  /** Sets or deletes `sparesKey` in the local log. */
-  advertiseSpares(hasSpares: boolean, now: number): void
+  /** Sets `sparesKey` in the local log, or deletes it if the value is undefined. */
+  advertiseSpares(value: Uint8Array | undefined, now: number): void
+  /** Postpones dropping the connection to a member that has left. */
+  keepConnection(leaver: string, now: number): void
   /** Called when a request for an ID has been settled, with or without one. */
   requestSettled(now: number): void
 }
@@ -94,10 +97,9 @@ export class IdHandoff {
 
   #askNextHolder(asked: Set<Member>, now: number): boolean {
     const { memberList, outbox, random } = this.#deps
-    const holders = memberList.members().filter((member) => {
-      const canAsk = member.isLive && member !== memberList.self && !asked.has(member)
-      return canAsk && member.space?.get(sparesKey, now) !== undefined
-    })
+    const holders = memberList
+      .members()
+      .filter((member) => member !== memberList.self && !asked.has(member) && sparesOf(member, now) > 0)
     if (holders.length === 0) return false
     const holder = holders[random.below(holders.length)] as Member
     asked.add(holder)
@@ -132,8 +134,9 @@ export class IdHandoff {
   // ---- holding spares
 
   /** Records that this peer has a leaving member's final tables, and is about to send it `claimsIds`. */
-  claim(leaver: Member): void {
+  claim(leaver: Member, now: number): void {
     this.#claimed.add(leaver)
+    this.#deps.keepConnection(leaver.name, now)
   }
 
   /** Handles `ids`. Throws `Malformed`. */
@@ -158,7 +161,9 @@ export class IdHandoff {
 
   #advertise(now: number): void {
     // The leave message must remain the last entry in the log.
-    if (!this.#isLeaving) this.#deps.advertiseSpares(this.#deps.ids.hasSpares, now)
+    if (this.#isLeaving) return
+    const count = this.#deps.ids.spareCount
+    this.#deps.advertiseSpares(count === 0 ? undefined : Uint8Array.of(count >> 8, count & 0xff), now)
   }
 
   #send(to: string, ids: readonly string[]): void {
@@ -191,7 +196,7 @@ export class IdHandoff {
 
   #sendToHeir(now: number): void {
     const { ids } = this.#deps
-    if (this.#heir === undefined || !ids.hasSpares) return
+    if (this.#heir === undefined || ids.spareCount === 0) return
     this.#send(this.#heir.name, ids.takeSpares(Infinity))
     this.#unacked++
     this.#ackDeadline = now + ackTimeoutMs
@@ -211,4 +216,11 @@ export class IdHandoff {
   awaitsHeir(now: number): boolean {
     return this.#unacked > 0 && now < this.#ackDeadline
   }
+}
+
+/** The number of spare IDs that a live member advertises. */
+export function sparesOf({ isLive, space }: Member, now: number): number {
+  const entry = isLive ? space?.get(sparesKey, now) : undefined
+  const [high = 0, low = 0] = entry === undefined ? [] : valueOf(entry)
+  return (high << 8) | low
 }

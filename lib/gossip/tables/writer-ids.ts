@@ -44,13 +44,13 @@ export class WriterIds {
     return this.#spares.concat(this.#current ?? [], created ?? [])
   }
 
-  get hasSpares(): boolean {
-    return this.#spares.length > 0
+  get spareCount(): number {
+    return this.#spares.length
   }
 
   /** Whether the peer would have to create an ID, or keep one that it created before joining. */
   get needsId(): boolean {
-    return !this.hasSpares && (!this.#hasJoined || this.#current === undefined)
+    return this.spareCount === 0 && (!this.#hasJoined || this.#current === undefined)
   }
 
   /**
