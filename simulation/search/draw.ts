@@ -5,10 +5,11 @@
 import { happens, pick, seededRandom, shuffle, type Random } from '../../lib/common/pure/random.js'
 import type { Threshold } from '../../lib/common/pure/thresholds.js'
 import { drawCallLimits } from './calls/draw.js'
+import { CounterHandoffs } from './counter-handoffs.js'
 import { Gaps } from './gaps.js'
 import { LastingFaults } from './lasting-faults.js'
 import { NarrowLinks } from './narrow-links.js'
-import { defaultLimits, features, type Limits, type Plan, type World } from './plan.js'
+import { defaultLimits, features, type Limits, type Plan, type Step, type World } from './plan.js'
 import { mostRunning } from './rewrite.js'
 import { Script, type Size } from './script.js'
 import { smallValues } from './thresholds.js'
@@ -43,7 +44,19 @@ export function draw(seed: number, size = sizeOf(seed), releases = 0): Plan {
   if (size === 'usual' && happens(gaps, gapsShare)) steps.push(...new Gaps({ world, steps }, releases, gaps).write())
   const maxPeers = Math.max(2 * peers + 4, mostRunning(steps))
   const profiles = world.profiles.map(limitPeers(maxPeers, random))
-  return { world: { ...(last.length > 0 ? withRealMarks(world) : world), profiles }, steps }
+  const plan = { world: { ...(last.length > 0 ? withRealMarks(world) : world), profiles }, steps }
+  return withCounterHandoff(plan, size, releases, seededRandom(seed).fork('counter handoff'))
+}
+
+/** Turns the option on for none, some or all of the processes. If any can have it, adds rounds that exercise it. */
+function withCounterHandoff(plan: Plan, size: Size, releases: number, random: Random): Plan {
+  const share = pick(random, [0, 0.6, 1, 1]) as number
+  if (share === 0) return plan
+  const rounds = new CounterHandoffs(plan, { releases, hasNetworkFaults: size !== 'real' }, random.fork('rounds'))
+  const steps = [...plan.steps, ...(size === 'usual' || size === 'real' ? rounds.write() : [])]
+  const withOption = (step: Step): Step =>
+    step.op === 'start' && happens(random, share) ? { ...step, counterHandoff: true } : step
+  return { ...plan, steps: steps.map(withOption) }
 }
 
 /** The same plan with certificates, which turn UDP off. Visitors are left out, because each would verify all others. */

@@ -1,6 +1,7 @@
 import type { Bandwidth } from '../world/bandwidth.js'
 import type { CallHappening } from './calls/facts.js'
 import type { Feature, Limits, NetworkStep, Space } from './plan.js'
+import type { IdHappening } from './writer-ids.js'
 
 /** What a program or the operator did or saw. The model knows a run by its facts alone. */
 export type Fact = Happening & {
@@ -12,7 +13,7 @@ export type Fact = Happening & {
 
 export type FactOf<Kind extends Fact['is']> = Extract<Fact, { readonly is: Kind }>
 
-export type Happening = Operating | Membership | Data | CallHappening
+export type Happening = Operating | Membership | Data | CallHappening | IdHappening
 
 /** What the release of a process can do. */
 export interface Abilities {

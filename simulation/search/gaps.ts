@@ -1,6 +1,6 @@
 import { happens, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
 import { paces, type Command, type Plan, type StartStep, type Step } from './plan.js'
-import { rangeOf, runningAfter, settle } from './rewrite.js'
+import { machinesIn, rangeOf, runningAfter, settle } from './rewrite.js'
 
 /** Every peer receives all writes, so larger clusters take too much CPU time. */
 const peersMax = 6
@@ -21,11 +21,7 @@ export class Gaps {
     this.#random = random
     this.#releases = releases
     this.#slowness = paces[before.world.pace].slowness
-    this.#machines = Math.max(
-      ...before.steps.map((step) =>
-        step.op === 'visit' ? step.first + step.count : step.op === 'start' ? step.machine + 1 : 0,
-      ),
-    )
+    this.#machines = machinesIn(before.steps)
   }
 
   write(): Step[] {

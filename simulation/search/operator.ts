@@ -128,7 +128,14 @@ export class Operator {
     stage.disturb(step)
   }
 
-  #start({ machine, seeds, profile, listens, release }: StartStep): Promise<void> | undefined | void {
+  #start({
+    machine,
+    seeds,
+    profile,
+    listens,
+    release,
+    counterHandoff = false,
+  }: StartStep): Promise<void> | undefined | void {
     const stage = this.#stage
     const former = this.#processes.get(machine)
     if (former !== undefined && former.phase !== 'stopped') return
@@ -150,7 +157,7 @@ export class Operator {
     const named = this.#publish()
     const addresses = seeds === 'name' ? named : seeds.map((seed) => stage.addressOf(seed))
     this.#report(process.number, { is: 'launched', name: stage.addressOf(machine), limits, listens, ...abilities })
-    const setup = { number: process.number, world, limits, listens, seeds: addresses, ...abilities }
+    const setup = { number: process.number, world, limits, listens, counterHandoff, seeds: addresses, ...abilities }
     const launching = stage.launch(machine, setup, release)
     return launching === undefined ? this.#begin(process) : launching.then(() => this.#begin(process))
   }

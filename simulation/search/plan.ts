@@ -108,6 +108,8 @@ export interface StartStep {
   readonly listens: boolean
   /** Index of an earlier release, for runs beside some. */
   readonly release?: number
+  /** The peer's option. It is never passed to an earlier release. */
+  readonly counterHandoff?: boolean
 }
 
 /** Faults that only a simulation has. */

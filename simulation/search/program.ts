@@ -8,6 +8,7 @@ import { paces, stopMs, type Command, type Feature, type Handler, type Limits, t
 import { hasWarnedOfWrites } from './prepare.js'
 import { bytesOf, idOf, idsPerProcess, isNested, makeValue, spoil, type Payload } from './values.js'
 import { believed, readView, sumOf } from './view.js'
+import { WriterIdWatcher } from './writer-ids.js'
 
 /** What a process is started with. */
 export interface Setup extends Abilities {
@@ -16,6 +17,7 @@ export interface Setup extends Abilities {
   readonly world: World
   readonly limits: Limits
   readonly listens: boolean
+  readonly counterHandoff: boolean
   readonly seeds: readonly string[]
 }
 
@@ -43,13 +45,14 @@ const keptMax = 2_000
 /** What a handler throws on purpose. */
 class Planned extends Error {}
 
-/** A user's program. It knows only the public API, carries out orders, and reports all that it does and sees. */
+/** A user's program. It acts only through the public API, carries out orders, and reports all that it does and sees. */
 export class Program {
   readonly #setup: Setup
   readonly #around: Surroundings
   readonly #peer: Telepathine
   readonly #maps: readonly SharedMap[] = []
   readonly #calls: CallProgram | undefined
+  readonly #writerIds: WriterIdWatcher | undefined
   #lastId: number
   /** Rises with each stop, which ends the loops that wait for `drain`. */
   #stops = 0
@@ -67,9 +70,11 @@ export class Program {
     const { world, seeds } = setup
     const { maxSharedBytes: _, ...released } = setup.limits
     const limits = setup.isEarlyRelease ? released : setup.limits
-    const options = { ...paces[world.pace].options, udp: world.udp, ...limits, ...around.options }
+    const handoff = setup.counterHandoff && !setup.isReleased && { counterHandoff: true }
+    const options = { ...paces[world.pace].options, udp: world.udp, ...limits, ...handoff, ...around.options }
     const peer = (this.#peer = new around.release.Telepathine(around.port, seeds, options))
     if (this.#has('maps')) this.#maps = ['even', 'odd'].map((name) => peer.map(name, { deletionMS: world.deletionMS }))
+    if (this.#has('counters') && !setup.isReleased) this.#writerIds = new WriterIdWatcher(peer, around.report)
     this.#followPeers()
     this.#followData()
     if (this.#has('calls')) this.#calls = this.#serve()
@@ -348,6 +353,7 @@ export class Program {
   #add(amount: number): boolean {
     const hasRoom = this.#peer.counter('total').add(amount)
     this.#around.report({ is: 'added', amount })
+    this.#writerIds?.added(amount)
     return hasRoom
   }
 

@@ -86,6 +86,13 @@ export function runningAfter(some: readonly Step[]): StartStep[] {
   return [...running.values()]
 }
 
+/** The number of machines that some steps use, which is also the first unused one. */
+export function machinesIn(some: readonly Step[]): number {
+  return Math.max(
+    ...some.map((step) => (step.op === 'visit' ? step.first + step.count : step.op === 'start' ? step.machine + 1 : 0)),
+  )
+}
+
 /** The lowest and highest value of a limit. */
 export function rangeOf({ world }: Plan, limit: keyof typeof defaultLimits): [least: number, most: number] {
   const values = world.profiles.map((profile) => profile[limit])

@@ -72,6 +72,10 @@ function smallerSteps(step: Step): Step[] {
     const { release: _, ...present } = step
     return [present]
   }
+  if (step.op === 'start' && step.counterHandoff === true) {
+    const { counterHandoff: _, ...plain } = step
+    return [plain]
+  }
   return 'ms' in step && Math.abs(step.ms) > 100 ? [{ ...step, ms: Math.round(step.ms / 2) }] : []
 }
 

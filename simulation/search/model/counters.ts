@@ -1,4 +1,6 @@
 import type { Fact, View } from '../facts.js'
+import { IdLedger } from '../id-ledger.js'
+import { isIdHappening } from '../writer-ids.js'
 import type { Check, Rule } from './rules.js'
 import { entryOf, type Part, type Process, type Truth } from './truth.js'
 
@@ -17,22 +19,35 @@ interface Share {
   readonly held: Range
   /** All that it has ever been. */
   readonly ever: Range
+  /** The writer IDs that it was added under. Empty for an earlier release. */
+  readonly ids: Set<string>
 }
 
-/** The counter: a sum of one share for each process. */
+/** The counter: the sum of what each process has added, under its own writer IDs or inherited ones. */
 export class Counters implements Part {
   readonly #truth: Truth
   readonly #check: Check
   readonly #shares = new Map<Process, Share>()
+  readonly #ids: IdLedger
 
   constructor(truth: Truth, check: Check) {
     this.#truth = truth
     this.#check = check
+    this.#ids = new IdLedger(check)
   }
 
   take(fact: Fact, process: Process): void {
+    if (isIdHappening(fact)) this.#ids.take(fact, process.label)
+    if (fact.is === 'id:used') this.#shares.get(process)?.ids.add(fact.id)
+    // A real process can be killed before it has reported that it gave up an ID.
+    if (fact.is === 'killed' && !this.#truth.isExact) this.#ids.forget(process.label)
     if (fact.is === 'added') {
-      const share = entryOf(this.#shares, process, () => ({ sum: 0, held: exactly(0), ever: exactly(0) }))
+      const share = entryOf(this.#shares, process, () => ({
+        sum: 0,
+        held: exactly(0),
+        ever: exactly(0),
+        ids: new Set<string>(),
+      }))
       share.sum += fact.amount
       for (const range of [share.held, share.ever]) widen(range, exactly(share.sum))
     }
@@ -47,8 +62,8 @@ export class Counters implements Part {
   settled(allViews: ReadonlyMap<Process, View>): void {
     const { holders } = this.#truth
     if (holders.wasEmptied && this.#shares.size > 0) this.#check.excuse('sharedSurvives')
-    for (const [process, { sum, held, ever }] of this.#shares) {
-      if (holders.keepsEntriesOf(process)) Object.assign(held, exactly(sum))
+    for (const [process, { sum, held, ever, ids }] of this.#shares) {
+      if (holders.keepsEntriesOf(process) || this.#haveRunningHolders(ids)) Object.assign(held, exactly(sum))
       else if (holders.wasEmptied) widen(held, ever)
     }
     const views = [...allViews].filter(([{ features }]) => features.includes('counters'))
@@ -61,6 +76,12 @@ export class Counters implements Part {
         () => `${process.label} counts ${view.counter}, ${first.label} ${counter}`,
       )
     }
+  }
+
+  /** The holder of a writer ID has all that was added under it, whatever faults there were during the handoff. */
+  #haveRunningHolders(ids: ReadonlySet<string>): boolean {
+    const running = new Set<string | undefined>(this.#truth.running().map(({ label }) => label))
+    return ids.size > 0 && [...ids].every((id) => running.has(this.#ids.holderOf(id)))
   }
 
   #compare(rule: Rule, process: Process, { counter }: View): void {

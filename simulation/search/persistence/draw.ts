@@ -12,11 +12,14 @@ export function draw(seed: number): Plan {
   const [hosts, disklessShare, loweredShare] = [oneOf(1, 2, 5, 5), oneOf(0, 0, 0.4), oneOf(0, 0.5, 0.8, 1)]
   const { sliceSteps, fewKeysMax, pageBits, deletedBytesMin, abandonedRowsMin } = smallValues
   const values = { ...smallPersistenceValues, sliceSteps, fewKeysMax, pageBits, deletedBytesMin, abandonedRowsMin }
+  const handoff = seededRandom(seed).fork('counter handoff')
+  const handoffShare = pick(handoff, [0, 0.6, 1, 1]) as number
   const world: World = {
     seed,
     peers: Array.from({ length: oneOf(1, 2, 2, 3, 3, 5) }, (_, peer) => ({
       host: peer % hosts,
       persists: peer === 0 || !happens(random, disklessShare),
+      ...(happens(handoff, handoffShare) && { counterHandoff: true }),
     })),
     thresholds: Object.fromEntries(
       Object.entries(values)

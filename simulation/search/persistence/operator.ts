@@ -4,6 +4,7 @@ import { Machine } from '../../world/machine.js'
 import { Network } from '../../world/network.js'
 import { VirtualTime } from '../../world/time.js'
 import type { Findings } from '../findings.js'
+import { IdLedger } from '../id-ledger.js'
 import { Host } from './host.js'
 import { Floor, Model } from './model.js'
 import type { Step, World } from './plan.js'
@@ -20,6 +21,7 @@ interface Slot {
   readonly machine: Machine
   readonly host: Host
   readonly persists: boolean
+  readonly counterHandoff: boolean
   program?: Program | undefined
 }
 
@@ -29,6 +31,7 @@ export class Operator {
   readonly lines: string[] = []
   readonly #findings: Findings<Rule>
   readonly #model: Model
+  readonly #ids: IdLedger
   readonly #random: Random
   readonly #network: Network
   readonly #slots: readonly Slot[]
@@ -39,6 +42,7 @@ export class Operator {
   constructor(world: World, findings: Findings<Rule>) {
     this.#findings = findings
     this.#model = new Model(findings, world.peers.length === 1)
+    this.#ids = new IdLedger((rule, holds, message) => findings.check(rule, holds, this.time.nowMs, message))
     this.#random = seededRandom(world.seed)
     this.#network = new Network(this.time, this.#random.fork('network'), { sent: () => {}, delivered: () => {} })
     const hosts: Host[] = []
@@ -48,7 +52,7 @@ export class Operator {
       machine.sharedDisk = host.disk
       machine.beforeRun = () => (this.#hasRun = true)
       this.#network.attach(machine)
-      return { machine, host, persists: peer.persists }
+      return { machine, host, persists: peer.persists, counterHandoff: peer.counterHandoff === true }
     })
   }
 
@@ -100,13 +104,15 @@ export class Operator {
     }
   }
 
-  #spawn({ machine, host, persists }: Slot): Program {
+  #spawn({ machine, host, persists, counterHandoff }: Slot): Program {
     const label = `p${++this.#processes}`
     return new Program({
       label,
       machine,
       host,
       persists,
+      counterHandoff,
+      ids: this.#ids,
       network: this.#network,
       seeds: this.#slots.map((slot) => slot.machine.name).filter((name) => name !== machine.name),
       random: this.#random.fork(label),

@@ -8,7 +8,7 @@ export interface Plan {
 export interface World {
   readonly seed: number
   /** Peers with the same `host` share a directory, a wall clock and a power supply. */
-  readonly peers: readonly { readonly host: number; readonly persists: boolean }[]
+  readonly peers: readonly { readonly host: number; readonly persists: boolean; readonly counterHandoff?: boolean }[]
   readonly thresholds: Partial<Record<Threshold, number>>
 }
 

@@ -10,6 +10,8 @@ import type { Machine } from '../../world/machine.js'
 import type { Network } from '../../world/network.js'
 import { VirtualTransport } from '../../world/transport.js'
 import type { Findings } from '../findings.js'
+import type { IdLedger } from '../id-ledger.js'
+import { WriterIdWatcher, type IdHappening } from '../writer-ids.js'
 import type { Host } from './host.js'
 import { Floor, type Model, type View } from './model.js'
 import { dayMs, deletionMsOf, type Command, type MapCommand, type MapName } from './plan.js'
@@ -27,6 +29,8 @@ export interface Setup {
   readonly seeds: readonly string[]
   readonly host: Host
   readonly persists: boolean
+  readonly counterHandoff: boolean
+  readonly ids: IdLedger
   readonly random: Random
   readonly model: Model
   readonly findings: Findings<Rule>
@@ -40,6 +44,7 @@ export class Program {
   readonly #setup: Setup
   readonly #clock: VirtualClock
   readonly #peer: Telepathine
+  readonly #writerIds: WriterIdWatcher
   readonly #maps: Record<MapName, SharedMap<string>>
   /** What the peer must hold: its own writes, and whatever was confirmed on its disk before it started. */
   readonly #floor = new Floor()
@@ -52,7 +57,7 @@ export class Program {
   #writes = 0
 
   constructor(setup: Setup) {
-    const { machine, network, seeds, persists, random, log, label } = setup
+    const { machine, network, seeds, persists, counterHandoff, random, log, label } = setup
     this.#setup = setup
     this.#clock = machine.boot()
     this.#peer = new Telepathine(machine.port, seeds, {
@@ -61,7 +66,9 @@ export class Program {
       random,
       transport: new VirtualTransport(machine, network),
       persistShared: persists && './data',
+      counterHandoff,
     })
+    this.#writerIds = new WriterIdWatcher(this.#peer, (happening) => this.#reportId(happening))
     this.#peer.on('error', (error) => this.#failed('the peer', error, codeOf(error) === 'ENOSPC'))
     const open = (name: MapName) => this.#peer.map<string>(name, { deletionMS: deletionMsOf[name] })
     this.#maps = { plain: open('plain'), brief: open('brief') }
@@ -167,6 +174,15 @@ export class Program {
       model.added.set(name, (model.added.get(name) ?? 0) + 1)
       this.#floor.counts.set(name, (this.#floor.counts.get(name) ?? 0) + 1)
     }
+    this.#writerIds.added(1)
+  }
+
+  #reportId(happening: IdHappening): void {
+    const { ids, findings, log, label } = this.#setup
+    if (this.#state === 'dead') return
+    log(`${label}: ${JSON.stringify(happening)}`)
+    findings.tally.addIdHappening(happening)
+    ids.take(happening, label)
   }
 
   #start(): void {

@@ -117,6 +117,14 @@ t.test('narrow links meet overloads and healed partitions, with keys, maps and e
   t.strictSame(sorted(kinds), expected)
 })
 
+t.test('counterHandoff is on for none, some or all of the processes that count', async (t) => {
+  const kinds = plans.flatMap(({ world, steps }) => {
+    const options = steps.flatMap((step) => (step.op === 'start' ? String(step.counterHandoff === true) : []))
+    return world.features.includes('counters') && options.length > 10 ? sorted(options).join() : []
+  })
+  t.strictSame(sorted(kinds), ['false', 'false,true', 'true'])
+})
+
 t.test('maxPeers leaves room for a cluster that grows from one peer to ten', async (t) => {
   const { world, steps } = draw(1_798_708_032)
   t.equal(steps.filter(({ op }) => op === 'start').length, 10)

@@ -17,6 +17,7 @@ t.test('fixed seeds break no rule, and the report counts what they hit', async (
   t.equal(code, 0, output)
   t.match(output, /^steps: .*\bkill [1-9].*\nfaults: .*\bpeer:forgotten [1-9]/m)
   t.match(output, /^thresholds: .*\bpageBits [1-9].*\nchecks: .*\bkeysAgree [1-9]/m)
+  t.match(output, /^writerIds: continued [1-9]\d+, created \d+, received [1-9]\d+$/m)
   t.match(output, /^120 runs, 0 with findings$/m)
   for (const rule of Object.keys(rules) as Rule[]) {
     const plan = plans[rule]

@@ -1,11 +1,13 @@
 import t from 'tap'
 import { thresholds } from '../../../lib/common/pure/thresholds.js'
+import type { TelepathineOptions } from '../../../lib/peer/options.js'
 import { present, type Release } from '../../../simulation/release.js'
 import { draw, withSignedLogs } from '../../../simulation/search/draw.js'
 import type { Fact } from '../../../simulation/search/facts.js'
-import type { Plan } from '../../../simulation/search/plan.js'
+import type { Plan, Step } from '../../../simulation/search/plan.js'
 import { run } from '../../../simulation/search/run.js'
 import { applySwitches, switchesFor } from '../../../simulation/search/switches.js'
+import { plainWorld } from './fixtures/world.js'
 
 const burst = { op: 'set', space: 'keys', key: 'a', shape: 'text', size: 30, count: 200, heedsDrain: true } as const
 const plan: Plan = {
@@ -52,6 +54,32 @@ t.test('a plan with certificates signs its logs, and gives the same facts each t
   t.strictSame(findings, [])
   t.strictSame(second, first)
   t.ok(tally.count('thresholds', 'signedBatchMax') > 0)
+})
+
+t.test('a successor continues a writer ID, unless it runs an earlier release', async (t) => {
+  const start = { op: 'start', seeds: [0], profile: 0, listens: true, counterHandoff: true, release: 0 } as const
+  const steps = [1, 2].flatMap((machine): Step[] => [
+    { ...start, machine },
+    { op: 'ready' },
+    { op: 'run', machine, command: { op: 'add', amount: 1 } },
+    { op: 'end', machine, how: 'stop' },
+  ])
+  const deploy: Plan = {
+    world: plainWorld(['counters']),
+    steps: [{ ...start, machine: 0 }, { op: 'settle' }, ...steps],
+  }
+  const { findings, tally } = await run(deploy, { unchecked })
+  t.strictSame(findings, [])
+  t.match(String(tally), /^writerIds: continued 1, created 1, received 3$/m)
+
+  class Earlier extends present.Telepathine {
+    constructor(port: number, seeds: readonly string[], options: TelepathineOptions) {
+      if ('counterHandoff' in options) throw new Error('unknown option')
+      super(port, seeds, options)
+    }
+  }
+  const releases = [{ ...present, Telepathine: Earlier as Release['Telepathine'] }]
+  t.strictSame((await run(deploy, { unchecked, releases })).findings, [])
 })
 
 t.test('finds a write that the library drops', async (t) => {

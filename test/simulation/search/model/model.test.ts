@@ -123,6 +123,14 @@ const pollsAgain = (compared: Fact) => {
 /** Process 2 neither meets process 1 nor hears its events. */
 const unmet: Plant = (facts) => facts.filter(({ by, is }) => by !== 2 || (is !== 'peer:new' && is !== 'heard'))
 
+/** Process 2 receives the writer ID under which process 1 has added 3. */
+const handOff = (share: number, isReleased: boolean): Plant =>
+  edit('id:used', (used) => [
+    used,
+    ...(isReleased ? [{ ...used, is: 'id:released' }] : []),
+    { ...used, by: 2, is: 'id:received', share },
+  ])
+
 const planted: Record<Rule, Plant[]> = {
   crash: [edit('said', beside({ is: 'error', message: 'no', isOwn: false }))],
   hang: [edit('said', beside({ is: 'held' }))],
@@ -235,6 +243,8 @@ const planted: Record<Rule, Plant[]> = {
   streamWhole: [[1, 2], [0]].map((places) => edit('called', beside({ is: 'streamed', id: 1, places, expected: 2 }))),
   sharedAgrees: [{ maps: new Map() }, { counter: 3 + 1e-12 }].map((part) => views('viewed', 2, () => part, 2)),
   sharedSurvives: [{ maps: new Map() }, { counter: 0 }].map((part) => views('viewed', undefined, () => part, 4)),
+  oneHolder: [handOff(3, false)],
+  latestShare: [handOff(0, true)],
   lastWrite: [views('viewed', undefined, entry('b', written('maps', 'b')), 2)],
   defaultSets: [
     edit('defaulted', (fact) => [{ ...fact, read: undefined }]),
@@ -265,6 +275,17 @@ t.test('each rule finds the faults that are planted in the facts of that run', a
   for (const [rule, plants] of Object.entries(planted)) {
     plants.forEach((plant, i) => t.ok(broken(plant(right)).includes(rule as Rule), `${rule} ${i + 1}`))
   }
+})
+
+t.test('a writer ID may move once its holder has given it up, but not because the holder has died', async (t) => {
+  t.strictSame(broken(handOff(3, true)(right)), [])
+  const { id } = first(right, 'id:used')
+  const { at } = right.at(-1) as Fact
+  const afterDeath: Fact[] = [
+    { at, by: 1, is: 'killed', silently: false },
+    { at, by: 2, is: 'id:received', id, share: 3 },
+  ]
+  t.strictSame(broken([...right, ...afterDeath]), ['oneHolder'])
 })
 
 t.test('a rule that is excused in releases still applies to the other peers', async (t) => {

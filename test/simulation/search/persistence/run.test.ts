@@ -10,13 +10,14 @@ import { smallPersistenceValues } from '../../../../simulation/search/thresholds
 
 t.test('fixed seeds check every rule, cross every threshold, and find nothing', async (t) => {
   const total = new Tally()
-  for (const seed of [2, 10, 27, 38, 45, 49, 58]) {
+  for (const seed of [2, 4, 10, 27, 38, 45, 49, 58]) {
     const { findings, tally } = await run(draw(seed))
     t.strictSame(findings, [], `seed ${seed}`)
     total.merge(tally)
   }
   for (const rule of Object.keys(rules)) t.ok(total.count('checks', rule) > 0, rule)
   for (const name of Object.keys(smallPersistenceValues)) t.ok(total.count('thresholds', name) > 0, name)
+  t.ok(total.count('writerIds', 'continued') > 0, 'a process adds under an inherited writer ID')
   for (const fault of ['ENOSPC', 'killed in ready()', 'killed in flushShared()', 'killed in stop()']) {
     t.ok(total.count('faults', fault) > 0, fault)
   }

@@ -1,0 +1,131 @@
+import { happens, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
+import type { Plan, StartStep, Step } from './plan.js'
+import { machinesIn, runningAfter, settle } from './rewrite.js'
+
+/** With one successor, this fits the lowest `maxPeers` that a plan can have. */
+const peersMax = 5
+
+interface Setting {
+  readonly releases: number
+  readonly hasNetworkFaults: boolean
+}
+
+/** Draws final rounds in which processes add to the counter just before they stop, and as soon as they have joined. */
+export class CounterHandoffs {
+  readonly #before: Plan
+  readonly #setting: Setting
+  readonly #random: Random
+  readonly #steps: Step[] = []
+  #machines: number
+
+  constructor(before: Plan, setting: Setting, random: Random) {
+    this.#before = before
+    this.#setting = setting
+    this.#random = random
+    this.#machines = machinesIn(before.steps)
+  }
+
+  write(): Step[] {
+    const { length } = this.#running()
+    if (length === 0 || length > peersMax || !this.#before.world.features.includes('counters')) return []
+    while (this.#running().length < 3) this.#add(this.#startThrough(this.#oneOf(...this.#running())), { op: 'ready' })
+    if (this.#steps.length > 0) this.#add(settle)
+    const faultChance = this.#setting.hasNetworkFaults ? this.#oneOf(0, 0.5, 1, 1) : 0
+    // Kills are rare, because each one makes the expected total less exact for the rest of the run.
+    const killChance = this.#oneOf(0, 0, 0.3)
+    for (let rounds = this.#oneOf(1, 3); rounds > 0; rounds--) {
+      for (let left = this.#oneOf(2, 4); left > 0; left--) this.#replace(faultChance, killChance)
+      this.#add(settle)
+    }
+    return this.#steps
+  }
+
+  #replace(faultChance: number, killChance: number): void {
+    const [leaver, seed, other] = shuffle(this.#random, this.#running()) as [StartStep, StartStep, StartStep]
+    const { machine } = leaver
+    const how = this.#oneOf('cycle', 'in place', 'stop first', 'overlap', 'overlap', 'overlap')
+    const successor = this.#startThrough(seed, how === 'cycle' || how === 'in place' ? machine : this.#machines++)
+    const end: Step = { op: 'end', machine, how: happens(this.#random, killChance) ? 'kill' : 'stop' }
+    const hasFault = happens(this.#random, faultChance)
+    const joinsSlowly = hasFault && how === 'overlap' && happens(this.#random, 0.7)
+    const isCutOff = hasFault && how !== 'overlap' && happens(this.#random, 0.4)
+    if (hasFault && !joinsSlowly && !isCutOff) this.#delay(machine, this.#oneOf(successor, seed, other).machine)
+    if (joinsSlowly) this.#startSlowly(successor, machine)
+    else if (how === 'overlap') this.#add(successor, this.#waitHops())
+    if (isCutOff) this.#incrementAlone(leaver)
+    else this.#increment(leaver)
+    // Unlike the `end` step, the `stop` command lets the next steps run while the peer is still leaving.
+    if (how === 'overlap') this.#add({ op: 'run', machine, command: { op: 'stop' } })
+    else if (how === 'cycle') this.#add({ op: 'cycle', machine, ms: this.#oneOf(0, 50) })
+    else this.#add(end, successor)
+    if (happens(this.#random, 0.2)) this.#increment(successor)
+    this.#add({ op: 'ready' })
+    this.#increment(successor)
+    // A peer that hasn't added yet uses a spare ID.
+    if (happens(this.#random, 0.3)) this.#increment(this.#oneOf(seed, other))
+    if (how === 'overlap') this.#add(this.#waitHops(), end)
+    if (faultChance > 0 && happens(this.#random, 0.5)) this.#add({ op: 'heal' })
+  }
+
+  /** Delays the leaving peer's last additions, so that its writer ID can overtake them on the way to `to`. */
+  #delay(from: number, to: number): void {
+    const bytesPerSecond = this.#oneOf(20_000, 100_000)
+    this.#add(
+      this.#oneOf<Step>(
+        { op: 'weather', changes: { loss: this.#oneOf(0.1, 0.4), duplication: 0.05, reordering: 0.3 } },
+        { op: 'weather', changes: { latencyMs: [1, this.#oneOf(50, 300)] } },
+        { op: 'throttle', machines: [to], bandwidth: { receiveBytesPerSecond: bytesPerSecond } },
+        { op: 'partition', machines: [to] },
+        { op: 'link', from, to, changes: { datagrams: false, streams: false } },
+        { op: 'clog', from, to, ms: this.#oneOf(100, 3_000) },
+      ),
+    )
+  }
+
+  /** Delays a joining peer's requests and then drops the broadcasts to it, so that its copy becomes outdated. */
+  #startSlowly(joiner: StartStep, leaver: number): void {
+    const machines = this.#running().map(({ machine }) => machine)
+    const ms = this.#oneOf(100, 200)
+    for (const to of machines) this.#add({ op: 'link', from: joiner.machine, to, changes: { latencyMs: [ms, ms] } })
+    this.#add(joiner, this.#waitHops(ms))
+    for (const from of machines) {
+      this.#add({ op: 'link', from, to: joiner.machine, changes: { datagrams: false, streams: from !== leaver } })
+    }
+  }
+
+  /** Waits for a few network hops, so that a join and a shutdown can overlap at any of their steps. */
+  #waitHops(hopMs = this.#before.world.latencyMs[1]): Step {
+    return { op: 'wait', ms: Math.round((2 + 5 * this.#random.unit()) * hopMs) }
+  }
+
+  /** A log drops its records after a while, and then only a repair can bring them to an heir. */
+  #incrementAlone(peer: StartStep): void {
+    this.#add({ op: 'partition', machines: [peer.machine] })
+    this.#increment(peer)
+    this.#add({ op: 'wait', ms: this.#oneOf(2_000, 8_000) }, { op: 'heal' })
+  }
+
+  #increment({ machine }: StartStep): void {
+    this.#add({ op: 'run', machine, command: { op: 'add', amount: this.#oneOf(1, 41, 41, -7) } })
+  }
+
+  #startThrough({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machines++): StartStep {
+    const { releases } = this.#setting
+    const step: StartStep = { op: 'start', machine, seeds: seeds === 'name' ? seeds : [seed], profile, listens }
+    // Always drawn, so that a seed has the same steps with and without releases.
+    const release = this.#random.below(4 * Math.max(1, releases))
+    return release < releases ? { ...step, release } : step
+  }
+
+  #running(): StartStep[] {
+    return runningAfter([...this.#before.steps, ...this.#steps])
+  }
+
+  #add(...steps: Step[]): void {
+    this.#steps.push(...steps)
+  }
+
+  #oneOf<const T>(...items: T[]): T {
+    return pick(this.#random, items) as T
+  }
+}
