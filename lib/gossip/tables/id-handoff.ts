@@ -7,7 +7,7 @@ import type { Reader } from '../wire/bytes.js'
 import type { Fetching } from './fetching.js'
 import { beginStep, Step } from './steps.js'
 import type { Sums } from './sums.js'
-import { readIds, writeIds, type WriterIds } from './writer-ids.js'
+import { readIds, writeIds, type IdRequest, type WriterIds } from './writer-ids.js'
 
 /** The key that a peer has in its log while it holds spare IDs. Its value is their number, in two bytes. */
 export const sparesKey = '\0vspares'
@@ -31,12 +31,6 @@ export interface IdHandoffDeps {
   keepConnection(leaver: string, now: number): void
   /** Called when a request for an ID has been settled, with or without one. */
   requestSettled(now: number): void
-}
-
-/** A joining peer's request. `id` is set while the ID waits for its holder's tables. */
-interface IdRequest {
-  readonly holder: Member
-  id?: string
 }
 
 /**
@@ -91,7 +85,7 @@ export class IdHandoff {
   /** Returns whether a request can still succeed. Restarts its repair if that was abandoned. */
   #continueRequest(): boolean {
     if (this.#request?.holder.isLive !== true) return false
-    if (this.#request.id !== undefined && !this.#deps.fetching.isBusy) this.#fetchTables(this.#request.holder)
+    if (this.#request.id !== undefined && !this.#deps.fetching.isBusy) this.#fetchTables(this.#request)
     return true
   }
 
@@ -111,18 +105,18 @@ export class IdHandoff {
   #onResponse(request: IdRequest, id: string | undefined, sum: number, now: number): void {
     if (id === undefined) return this.#settleRequest(now)
     request.id = id
-    if (sum === this.#deps.sums.deep) this.fetched(request.holder, now)
-    else this.#fetchTables(request.holder)
+    if (sum === this.#deps.sums.deep) this.fetched(request, now)
+    else this.#fetchTables(request)
   }
 
-  #fetchTables(holder: Member): void {
-    this.#deps.fetching.want(holder.name, { isDeep: true, isOffered: true, requestedIdFrom: holder })
+  #fetchTables(idRequest: IdRequest): void {
+    this.#deps.fetching.want(idRequest.holder.name, { isDeep: true, isOffered: true, idRequest })
   }
 
   /** Called when this peer has all entries that a holder had when it sent the requested ID. */
-  fetched(holder: Member, now: number): void {
-    if (this.#request?.holder !== holder || this.#request.id === undefined) return
-    this.#deps.ids.inherit(this.#request.id)
+  fetched(request: IdRequest, now: number): void {
+    if (request !== this.#request || request.id === undefined) return
+    this.#deps.ids.inherit(request.id)
     this.#settleRequest(now)
   }
 

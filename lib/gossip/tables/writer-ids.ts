@@ -1,4 +1,5 @@
 import type { Random } from '../../common/pure/random.js'
+import type { Member } from '../membership/member.js'
 import { Malformed, type Reader, type Writer } from '../wire/bytes.js'
 
 /** The maximum number of spare IDs in a peer, and of IDs in a message. Any additional ones are discarded. */
@@ -6,6 +7,12 @@ export const maxSpareIds = 1_024
 /** An ID consists of two 32-bit numbers in base 36. */
 const maxIdBytes = 14
 const idPattern = /^[0-9a-z]{2,}$/
+
+/** A joining peer's request for an ID. `id` is set once it has arrived, and then waits for the holder's tables. */
+export interface IdRequest {
+  readonly holder: Member
+  id?: string
+}
 
 /**
  * The writer IDs that this process holds. A counter's shares are keyed by writer ID, so two holders of one ID would
