@@ -43,7 +43,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   'postgres-faults': ['test/cluster/postgres.deep.'],
   'postgres-entities': ['test/cluster/entities.deep.', 'test/cluster/stores.deep.'],
   'upgrade-releases': ['test/cluster/upgrade.deep.'],
-  'upgrade-restarts': ['test/cluster/restarts.', 'test/cluster/deploy.deep.', 'test/cluster/counter-handoff.'],
+  'upgrade-restarts': ['test/cluster/restarts.', 'test/cluster/deploy.deep.', 'test/cluster/counter-handoff.long.'],
   'simulation-large': [
     'test/simulation/scenarios/cluster.',
     'test/simulation/scenarios/chaos.deep.',
