@@ -1,5 +1,6 @@
 import { describe } from '../common/arguments.js'
-import type { Report } from '../common/warnings.js'
+import type { Clock } from '../common/time/clock.js'
+import type { Report, Reporter } from '../common/warnings.js'
 import { entryOverheadBytes } from '../gossip/config.js'
 import type { Gossip } from '../gossip/gossip.js'
 import type { Table } from '../gossip/tables/table.js'
@@ -9,33 +10,48 @@ import { sharesMax } from './share-sums.js'
 const shareBytes = entryOverheadBytes + 24
 /** Existing shares can't be merged without downtime, so the warning comes early. */
 const warningFraction = 1 / 5
+/** A share can arrive before its peer is known, so a check waits this long for the member list to catch up. */
+const checkDelayMs = 5_000
 /** While counters keep growing, the warning is counted and listed as a problem again at this interval. */
 const repeatMs = 120_000
 
+const cleanup = 'to free the existing shares, delete or collapse the counters (see docs/shared.md)'
+
+/** The dependencies of {@link CounterGrowth}. */
+export interface CounterGrowthDeps {
+  readonly gossip: Gossip
+  readonly clock: Clock
+  readonly reporter: Reporter
+}
+
 /** Warns well before the shares that restarts leave in counters reach a limit. It never scans the counters. */
 export class CounterGrowth {
-  /** Whether counters have grown since the last check, and may need a warning. */
-  isCheckDue = false
-  readonly #gossip: Gossip
+  readonly #deps: CounterGrowthDeps
   #shares = 0
   /** At index `n`, the number of counters that have more than `n` shares. */
   readonly #countersAbove: number[] = []
   /** The latest counter to have reached half of `sharesMax`. */
   #largest: Table | undefined
+  /** The number of shares that a counter can have without any growth. It is a peak, because IDs can be in flight. */
+  #expectedShares = 1
+  #isCheckDue = false
+  #isRunning = false
+  #cancelTimer: (() => void) | undefined
   #warnedAt = -Infinity
 
-  constructor(gossip: Gossip) {
-    this.#gossip = gossip
+  constructor(deps: CounterGrowthDeps) {
+    this.#deps = deps
   }
 
-  /** Called when a counter has gained a share. Returns whether a check has become due. */
-  added(counter: Table): boolean {
+  /** Called when a counter has gained a share. */
+  added(counter: Table): void {
     const { size } = counter
     this.#shares++
     this.#countersAbove[size - 1] = (this.#countersAbove[size - 1] ?? 0) + 1
     if (size >= sharesMax / 2) this.#largest = counter
-    if (size === 1 || this.isCheckDue) return false
-    return (this.isCheckDue = size >= sharesMax / 2 || this.#isExcessive(this.#bytesBeyond(1)))
+    if (size === 1 || this.#isCheckDue) return
+    this.#isCheckDue = counter === this.#largest || this.#isExcessive(1)
+    this.#scheduleCheck()
   }
 
   /** Called when a counter has lost a share. */
@@ -45,43 +61,69 @@ export class CounterGrowth {
     if (counter === this.#largest && counter.size < sharesMax / 2) this.#largest = undefined
   }
 
-  /** Returns the warning, if one is due. */
-  check(now: number): Report | undefined {
-    const { view, tables, lastWrites } = this.#gossip
-    // The number of peers is unknown until the join. However, a short-lived process may never get that far, and without
-    // handoff, it adds to the shares on its disk every time.
-    if (!view.hasJoined && (view.config.counterHandoff || !lastWrites.areTablesSaved)) return undefined
-    this.isCheckDue = false
-    const usage = this.#describeUsage(Math.max(tables.peersMost, view.liveWriterIds))
-    if (usage === undefined || now < this.#warnedAt + repeatMs) return undefined
-    this.#warnedAt = now
-    return { code: 'ERR_TOO_LARGE', subject: 'counter shares', ...this.#explain(usage) }
+  /** Warnings wait until the peer is running, because only then are they listed as problems. */
+  setRunning(isRunning: boolean): void {
+    this.#isRunning = isRunning
+    this.#check()
   }
 
-  #describeUsage(expectedShares: number): string | undefined {
+  #scheduleCheck(): void {
+    if (!this.#isCheckDue || !this.#isRunning) return
+    this.#countWriters()
+    this.#cancelTimer = this.#deps.clock.after(checkDelayMs, () => this.#check())
+  }
+
+  #countWriters(): void {
+    const { tables, view } = this.#deps.gossip
+    this.#expectedShares = Math.max(this.#expectedShares, tables.peersMost, view.liveWriterIds)
+  }
+
+  #check(): void {
+    const { gossip, clock, reporter } = this.#deps
+    this.#cancelTimer?.()
+    if (!this.#isCheckDue) return
+    // The number of peers is unknown until the join. However, a short-lived process may never get that far, although
+    // it adds to the shares on its disk every time.
+    const growsDisk =
+      gossip.lastWrites.areTablesSaved && (!gossip.view.config.counterHandoff || gossip.writerIds.hasCreatedEarly)
+    if (!gossip.view.hasJoined && !growsDisk) return this.#scheduleCheck()
+    this.#isCheckDue = false
+    this.#countWriters()
+    const usage = this.#describeUsage()
+    if (usage === undefined || clock.now() < this.#warnedAt + repeatMs) return
+    this.#warnedAt = clock.now()
+    reporter.report({ code: 'ERR_TOO_LARGE', subject: 'counter shares', ...this.#explain(usage) })
+  }
+
+  #describeUsage(): string | undefined {
     if (this.#largest !== undefined) {
       return `the counter ${describe(this.#largest.name)} has ${this.#largest.size} of at most ${sharesMax} shares`
     }
-    const { limitBytes } = this.#gossip.tables.stats
-    const bytes = this.#bytesBeyond(1)
-    // Without handoff, the next deploy can double the shares, even if all of them are in use.
-    const couldFill = !this.#gossip.view.config.counterHandoff && 2 * bytes >= limitBytes
-    if (!couldFill && !this.#isExcessive(this.#bytesBeyond(expectedShares))) return undefined
-    return `counter shares use about ${bytes} of the ${limitBytes} bytes in maxSharedBytes`
+    const { valueBytes, limitBytes } = this.#deps.gossip.tables.stats
+    // Peers that never add make the expected number too high, so it is ignored once half of the limit is used.
+    if (!this.#isExcessive(2 * valueBytes < limitBytes ? this.#expectedShares : 1)) return undefined
+    return `counter shares use about ${this.#bytesBeyond(1)} of the ${limitBytes} bytes in maxSharedBytes`
   }
 
   #explain(usage: string): Pick<Report, 'cause' | 'remedy'> {
-    const cleanup = 'to free the existing shares, delete or collapse the counters (see docs/shared.md)'
-    if (!this.#gossip.view.config.counterHandoff) {
+    const { view, writerIds } = this.#deps.gossip
+    if (!view.config.counterHandoff) {
       return {
         cause: `${usage}, and each restarted process adds more`,
         remedy: `enable the counterHandoff option; ${cleanup}`,
       }
     }
-    if (this.#gossip.writerIds.hasCreatedEarly) {
+    if (writerIds.hasCreatedEarly) {
       return {
         cause: `${usage}, probably because processes call add() before they have joined, as this one did`,
         remedy: `counterHandoff only works if you await joined() before the first add(); ${cleanup}`,
+      }
+    }
+    const count = this.#expectedShares
+    if (this.#largest === undefined && !this.#isExcessive(count)) {
+      return {
+        cause: `${usage}, and even with counterHandoff, a counter can need one for each of ${count} peers`,
+        remedy: 'raise maxSharedBytes, and check that every process awaits joined() and stop()',
       }
     }
     return {
@@ -99,7 +141,7 @@ export class CounterGrowth {
     return shares * shareBytes
   }
 
-  #isExcessive(bytes: number): boolean {
-    return bytes >= warningFraction * this.#gossip.tables.stats.limitBytes
+  #isExcessive(expectedShares: number): boolean {
+    return this.#bytesBeyond(expectedShares) >= warningFraction * this.#deps.gossip.tables.stats.limitBytes
   }
 }

@@ -173,18 +173,17 @@ export class Shared implements PeerObserver {
   }
 
   started(): void {
-    this.tables.setRunning(true)
+    // The observer that lists problems starts after this one.
+    this.tables.later(() => this.tables.growth.setRunning(true))
   }
 
   stopping(): void {
-    this.tables.setRunning(false)
+    this.tables.later(() => this.tables.growth.setRunning(false))
     this.tracked.stop()
   }
 
   notices(batch: readonly Notice[]): void {
     this.tracked.notices(batch)
-    // The check may have been waiting for the join.
-    this.tables.checkGrowth()
   }
 }
 

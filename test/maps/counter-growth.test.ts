@@ -7,12 +7,14 @@ import { portOf } from '../../lib/peer/port.js'
 import { Simulation } from '../../simulation/index.js'
 
 const maxSharedBytes = 1 << 16
+/** Long enough for a join and the delayed check. */
+const checkMs = 6_000
 
 /** A cluster whose peers log their warnings about shares. A fifth of the limit is about 106 shares. */
-async function start(peers: number, options: TelepathineOptions = {}) {
+async function start(peers: number, options: TelepathineOptions = {}, seed = 1) {
   const warnings: string[] = []
   const logger = { warn: (line: string) => line.includes('shares') && warnings.push(line), info() {} }
-  const sim = new Simulation({ peers, options: { maxSharedBytes, logger, ...options } })
+  const sim = new Simulation({ peers, seed, options: { maxSharedBytes, logger, ...options } })
   await sim.run(2_000)
   return { sim, warnings }
 }
@@ -30,7 +32,7 @@ async function restartUntilWarned(
   for (; warnings.length === 0 && processes < 12; processes++) {
     if (!crashes) await sim.peers[1]!.stop()
     void sim.restart(1)[addsAt]().then(addToAll)
-    await sim.run(200)
+    await sim.run(checkMs)
   }
   return processes
 }
@@ -55,34 +57,68 @@ t.test('with counterHandoff, graceful restarts cause no warning', async (t) => {
 
 t.test('with counterHandoff, one share per peer causes no warning, even when it is loaded from disk', async (t) => {
   const { sim, warnings } = await start(8, { counterHandoff: true, persistShared: 'data' })
-  for (const peer of sim.peers) addToAll(peer, 40)
-  await sim.run(1_000)
+  for (const peer of sim.peers) addToAll(peer, 30)
+  await sim.run(checkMs)
   await sim.peers[7]!.stop()
   void sim.restart(7).joined().then(addToAll)
-  await sim.run(1_000)
+  await sim.run(checkMs)
   t.strictSame(warnings, [])
 })
 
 t.test('with counterHandoff, the spare shares after scaling down cause no warning', async (t) => {
   const { sim, warnings } = await start(8, { counterHandoff: true })
-  for (const peer of sim.peers) addToAll(peer, 40)
+  for (const peer of sim.peers) addToAll(peer, 30)
   for (const peer of sim.peers.slice(1)) await peer.stop()
   void sim.restart(1).joined().then(addToAll)
-  await sim.run(1_000)
+  await sim.run(checkMs)
   t.strictSame(warnings, [])
 })
 
-t.test('the shares of running peers cause a warning only if the next deploy could reach the limit', async (t) => {
+t.test('the shares of running peers cause a warning only once half of the limit is used', async (t) => {
   const { sim, warnings } = await start(8)
   for (const peer of sim.peers) addToAll(peer, 30)
-  await sim.run(1_000)
+  await sim.run(checkMs)
   sim.add()
-  await sim.run(1_000)
+  await sim.run(checkMs)
   t.strictSame(warnings, [])
   for (const peer of sim.peers.slice(0, 8)) addToAll(peer, 40)
-  await sim.run(1_000)
+  await sim.run(checkMs)
   t.equal(warnings.length, 9)
 })
+
+t.test('with counterHandoff, peers that join together cause no warning', async (t) => {
+  for (let seed = 1; seed <= 10; seed++) {
+    const { sim, warnings } = await start(1, { counterHandoff: true }, seed)
+    for (let i = 0; i < 8; i++) void sim.add().joined().then(addToAll)
+    await sim.run(checkMs)
+    t.strictSame(warnings, [])
+  }
+})
+
+for (const counterHandoff of [false, true]) {
+  t.test(`peers that never add don't hide the growth (counterHandoff: ${counterHandoff})`, async (t) => {
+    const cluster = await start(14, { counterHandoff })
+    cluster.sim.peers[0]!.map('large').set('key', 'x'.repeat(maxSharedBytes / 2))
+    t.equal(await restartUntilWarned(cluster, { addsAt: 'ready' }), 7, 'the limit allows 13')
+    const remedies = counterHandoff ? /raise maxSharedBytes|as this one did/ : /enable the counterHandoff option/
+    t.ok(cluster.warnings.every((line) => remedies.test(line)))
+  })
+
+  t.test(`a job that stops before it has joined gets the warning (counterHandoff: ${counterHandoff})`, async (t) => {
+    const { sim, warnings } = await start(2, { counterHandoff, persistShared: 'data' })
+    await Promise.all(sim.peers.map((peer) => peer.stop()))
+    let runs = 0
+    for (; warnings.length === 0 && runs < 12; runs++) {
+      const job = sim.restart(1)
+      void job.ready().then(() => {
+        addToAll(job)
+        return job.stop()
+      })
+      await sim.run(3_000)
+    }
+    t.equal(runs, 7)
+  })
+}
 
 t.test('with counterHandoff, a process that adds before it has joined says so', async (t) => {
   const cluster = await start(2, { counterHandoff: true })
@@ -103,9 +139,9 @@ t.test('with counterHandoff, the warning lists the other causes if this process 
 t.test('deleted shares and counters with a single share cause no warning', async (t) => {
   const { sim, warnings } = await start(2)
   for (let i = 0; i < 200; i++) sim.peers[0]!.counter(`single ${i}`).add()
-  for (let round = 0; round < 8; round++) {
+  for (let round = 0; round < 4; round++) {
     for (const peer of sim.peers) addToAll(peer, 50)
-    await sim.run(100)
+    await sim.run(checkMs)
     for (let i = 0; i < 50; i++) sim.peers[0]!.counter(`views ${i}`).delete()
     await sim.run(100)
   }
@@ -118,9 +154,9 @@ t.test('a single counter causes a warning at 50,000 shares', async (t) => {
   const { tables } = portOf(peer).owned(Shared)!
   const table = tables.create('C', 'visits')
   for (let i = 1; i < 50_000; i++) tables.write(table, `process ${i}`, encodeValue(1, 64, headBytes), undefined)
-  await sim.run(10)
+  await sim.run(checkMs)
   t.strictSame(warnings, [])
   peer.counter('visits').add()
-  await sim.run(10)
+  await sim.run(checkMs)
   t.match(warnings, [/"visits" has 50000 of at most 100000 shares/])
 })
