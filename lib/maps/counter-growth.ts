@@ -12,7 +12,7 @@ const shareBytes = entryOverheadBytes + 24
 const warningFraction = 1 / 5
 /** A share can arrive before its peer is known, so a check waits this long for the member list to catch up. */
 const checkDelayMs = 5_000
-/** While counters keep growing, the warning is counted and listed as a problem again at this interval. */
+/** While its cause persists, the warning is counted and listed as a problem again at this interval. */
 const repeatMs = 120_000
 
 const cleanup = 'to free the existing shares, delete or collapse the counters (see docs/shared.md)'
@@ -26,6 +26,8 @@ export interface CounterGrowthDeps {
 
 /** Warns well before the shares that restarts leave in counters reach a limit. It never scans the counters. */
 export class CounterGrowth {
+  /** Whether there are so many shares that a warning may be needed. */
+  isCheckDue = false
   readonly #deps: CounterGrowthDeps
   #shares = 0
   /** At index `n`, the number of counters that have more than `n` shares. */
@@ -34,7 +36,6 @@ export class CounterGrowth {
   #largest: Table | undefined
   /** The number of shares that a counter can have without any growth. It is a peak, because IDs can be in flight. */
   #expectedShares = 1
-  #isCheckDue = false
   #isRunning = false
   #cancelTimer: (() => void) | undefined
   #warnedAt = -Infinity
@@ -49,8 +50,8 @@ export class CounterGrowth {
     this.#shares++
     this.#countersAbove[size - 1] = (this.#countersAbove[size - 1] ?? 0) + 1
     if (size >= sharesMax / 2) this.#largest = counter
-    if (size === 1 || this.#isCheckDue) return
-    this.#isCheckDue = counter === this.#largest || this.#isExcessive(1)
+    if (size === 1 || this.isCheckDue) return
+    this.isCheckDue = counter === this.#largest || this.#isExcessive(1)
     this.#scheduleCheck()
   }
 
@@ -64,13 +65,13 @@ export class CounterGrowth {
   /** Warnings wait until the peer is running, because only then are they listed as problems. */
   setRunning(isRunning: boolean): void {
     this.#isRunning = isRunning
-    this.#check()
+    this.check()
   }
 
   #scheduleCheck(): void {
-    if (!this.#isCheckDue || !this.#isRunning) return
+    if (!this.isCheckDue || !this.#isRunning) return
     this.#countWriters()
-    this.#cancelTimer = this.#deps.clock.after(checkDelayMs, () => this.#check())
+    this.#cancelTimer = this.#deps.clock.after(checkDelayMs, () => this.check())
   }
 
   #countWriters(): void {
@@ -78,30 +79,30 @@ export class CounterGrowth {
     this.#expectedShares = Math.max(this.#expectedShares, tables.peersMost, view.liveWriterIds)
   }
 
-  #check(): void {
+  /** Warns if needed. Repeats while there are many shares, because maps can use up the rest of the limit. */
+  check(): void {
     const { gossip, clock, reporter } = this.#deps
     this.#cancelTimer?.()
-    if (!this.#isCheckDue) return
-    // The number of peers is unknown until the join. However, a short-lived process may never get that far, although
-    // it adds to the shares on its disk every time.
-    const growsDisk =
-      gossip.lastWrites.areTablesSaved && (!gossip.view.config.counterHandoff || gossip.writerIds.hasCreatedEarly)
-    if (!gossip.view.hasJoined && !growsDisk) return this.#scheduleCheck()
-    this.#isCheckDue = false
+    this.isCheckDue = this.#largest !== undefined || this.#isExcessive(1)
+    if (!this.isCheckDue) return
     this.#countWriters()
-    const usage = this.#describeUsage()
-    if (usage === undefined || clock.now() < this.#warnedAt + repeatMs) return
+    const usage = clock.now() < this.#warnedAt + repeatMs ? undefined : this.#describeUsage(gossip)
+    this.#scheduleCheck()
+    if (usage === undefined) return
     this.#warnedAt = clock.now()
     reporter.report({ code: 'ERR_TOO_LARGE', subject: 'counter shares', ...this.#explain(usage) })
   }
 
-  #describeUsage(): string | undefined {
+  #describeUsage({ view, tables, lastWrites, writerIds }: Gossip): string | undefined {
     if (this.#largest !== undefined) {
       return `the counter ${describe(this.#largest.name)} has ${this.#largest.size} of at most ${sharesMax} shares`
     }
-    const { valueBytes, limitBytes } = this.#deps.gossip.tables.stats
+    const { valueBytes, limitBytes } = tables.stats
+    // A process that adds to the shares on its disk with every start may never live long enough to count its peers.
+    const growsDisk = lastWrites.areTablesSaved && (!view.config.counterHandoff || writerIds.hasCreatedEarly)
     // Peers that never add make the expected number too high, so it is ignored once half of the limit is used.
-    if (!this.#isExcessive(2 * valueBytes < limitBytes ? this.#expectedShares : 1)) return undefined
+    const isGrowing = view.hasJoined && (2 * valueBytes >= limitBytes || this.#isExcessive(this.#expectedShares))
+    if (!growsDisk && !isGrowing) return undefined
     return `counter shares use about ${this.#bytesBeyond(1)} of the ${limitBytes} bytes in maxSharedBytes`
   }
 
@@ -110,7 +111,7 @@ export class CounterGrowth {
     if (!view.config.counterHandoff) {
       return {
         cause: `${usage}, and each restarted process adds more`,
-        remedy: `enable the counterHandoff option; ${cleanup}`,
+        remedy: `enable the counterHandoff option, or raise maxSharedBytes; ${cleanup}`,
       }
     }
     if (writerIds.hasCreatedEarly) {
@@ -122,7 +123,7 @@ export class CounterGrowth {
     const count = this.#expectedShares
     if (this.#largest === undefined && !this.#isExcessive(count)) {
       return {
-        cause: `${usage}, and even with counterHandoff, a counter can need one for each of ${count} peers`,
+        cause: `${usage}, and even with counterHandoff, a counter can need one per peer (up to ${count} so far)`,
         remedy: 'raise maxSharedBytes, and check that every process awaits joined() and stop()',
       }
     }

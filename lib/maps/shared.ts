@@ -182,8 +182,16 @@ export class Shared implements PeerObserver {
     this.tracked.stop()
   }
 
+  /** Covers a cancelled start, which has loaded the saved shares. */
+  stopped(): void {
+    this.tables.growth.check()
+  }
+
   notices(batch: readonly Notice[]): void {
     this.tracked.notices(batch)
+    const { growth } = this.tables
+    // A founder has no members to wait for, and may be a job that is about to exit.
+    if (growth.isCheckDue && batch.some(({ kind }) => kind === 'founded')) this.tables.later(() => growth.check())
   }
 }
 

@@ -40,7 +40,7 @@ async function restartUntilWarned(
 for (const persistShared of [false, 'data'] as const) {
   t.test(`restarts cause a warning that names the option (persistShared: ${persistShared})`, async (t) => {
     const cluster = await start(2, { persistShared })
-    t.equal(await restartUntilWarned(cluster), 8, 'the limit allows 26')
+    t.equal(await restartUntilWarned(cluster), persistShared ? 7 : 8, 'the limit allows 26')
     t.equal(cluster.warnings.length, 2, 'one from each peer')
     t.match(
       cluster.warnings[0],
@@ -134,6 +134,27 @@ t.test('with counterHandoff, the warning lists the other causes if this process 
   t.equal(cluster.warnings.length, 2)
   for (const line of cluster.warnings)
     t.match(line, /although counterHandoff is on: .*exit without stop\(\).*shared\.md\)/)
+})
+
+t.test('shares that stay the same cause a warning once maps have filled half of the limit', async (t) => {
+  const { sim, warnings } = await start(8)
+  for (const peer of sim.peers) addToAll(peer)
+  await sim.run(checkMs)
+  t.strictSame(warnings, [])
+  sim.peers[0]!.map('large').set('key', 'x'.repeat(maxSharedBytes / 4))
+  await sim.run(checkMs)
+  t.equal(warnings.length, 8)
+})
+
+t.test('with counterHandoff, a lone job is warned as soon as it has joined', async (t) => {
+  const { sim, warnings } = await start(1, { counterHandoff: true, persistShared: 'data' })
+  let runs = 0
+  for (; warnings.length === 0 && runs < 12; runs++) {
+    const job = sim.restart(0)
+    void job.joined().then(addToAll)
+    await sim.run(2_000)
+  }
+  t.equal(runs, 8)
 })
 
 t.test('deleted shares and counters with a single share cause no warning', async (t) => {
