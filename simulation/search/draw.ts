@@ -41,10 +41,14 @@ export function draw(seed: number, size = sizeOf(seed), releases = 0): Plan {
   const last = size === 'usual' && happens(narrow, narrowShare) ? new NarrowLinks({ world, steps }, narrow).write() : []
   steps.push(...last)
   const gaps = seededRandom(seed).fork('gaps')
-  if (size === 'usual' && happens(gaps, gapsShare)) steps.push(...new Gaps({ world, steps }, releases, gaps).write())
+  const gapRounds =
+    size === 'usual' && happens(gaps, gapsShare) ? new Gaps({ world, steps }, releases, gaps).write() : []
+  steps.push(...gapRounds)
+  // A join waits only 10 s for rewritten keys, so that round has a time limit too.
+  const hasTimeLimit = last.length > 0 || (gapRounds.length > 0 && world.features.includes('keys'))
   const maxPeers = Math.max(2 * peers + 4, mostRunning(steps))
   const profiles = world.profiles.map(limitPeers(maxPeers, random))
-  const plan = { world: { ...(last.length > 0 ? withRealMarks(world) : world), profiles }, steps }
+  const plan = { world: { ...(hasTimeLimit ? withRealMarks(world) : world), profiles }, steps }
   return withCounterHandoff(plan, size, releases, seededRandom(seed).fork('counter handoff'))
 }
 
