@@ -1,0 +1,19 @@
+import t from 'tap'
+import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
+
+t.test('with counterHandoff, a job that exits before it has joined logs the warning', async (t) => {
+  const path = await scriptFile(
+    t,
+    `import { Telepathine } from '${sourceOf('telepathine')}'
+    const options = { persistShared: process.argv[2], counterHandoff: true, maxSharedBytes: 1 << 16, logger: console }
+    const peer = await new Telepathine(0, [], options).start().ready()
+    for (let i = 0; i < 100; i++) peer.counter('views ' + i).add()
+    process.exit()`,
+  )
+  const directory = t.testdir()
+  for (const isWarned of [false, false, true]) {
+    const job = new Script(t, path, [directory])
+    t.equal(await job.ended, 0)
+    t.equal(/counter shares use .*as this one did/.test(job.stderr), isWarned)
+  }
+})
