@@ -1,3 +1,4 @@
+import sinon from 'sinon'
 import t from 'tap'
 import { encodeValue } from '../../lib/common/codec/values.js'
 import { headBytes } from '../../lib/gossip/tables/record.js'
@@ -155,6 +156,21 @@ t.test('with counterHandoff, a lone job is warned as soon as it has joined', asy
     await sim.run(2_000)
   }
   t.equal(runs, 8)
+})
+
+t.test('the warning is logged once, and counted every two minutes until the shares are deleted', async (t) => {
+  const { sim, warnings } = await start(2)
+  const peer = sim.peers[0]!
+  const counted = sinon.spy(portOf(peer).problems, 'count')
+  const count = () => counted.args.filter(([{ subject }]) => subject === 'counter shares').length
+  await restartUntilWarned({ sim, warnings })
+  await sim.run(110_000)
+  t.equal(count(), 1)
+  await sim.run(20_000)
+  t.strictSame([count(), warnings.length], [2, 2], 'one line from each peer')
+  for (const name of peer.counterNames()) peer.counter(name).delete()
+  await sim.run(130_000)
+  t.equal(count(), 2)
 })
 
 t.test('deleted shares and counters with a single share cause no warning', async (t) => {
