@@ -125,7 +125,7 @@ t.test('peers understand the bytes in ALGORITHM.md', async (t) => {
 })
 
 t.test('the hello in ALGORITHM.md is valid', async (t) => {
-  const hello = { instance: '0011223344556677', serial: 1, cluster: 'telepathine', name: names[1] }
+  const hello = { instance: '0011223344556677', serial: 1, cluster: 'telepathine', name: names[1], compress: undefined }
   t.equal(shown[5], Buffer.from(encodeHello(hello)).toString('hex'))
   t.strictSame(decodeHello(Buffer.from(shown[5] ?? '', 'hex').subarray(12)), hello)
 })

@@ -38,7 +38,7 @@ export class EffectQueue {
     const sent = this.sent[kind]
     sent.messages++
     sent.bytes += bytes
-    this.#collected.sends.push({ to, via, parts })
+    this.#collected.sends.push({ to, via, parts, isRepair: kind === 'repair' })
     return bytes
   }
 

@@ -26,6 +26,8 @@ export interface Send {
   readonly via: 'datagram' | 'stream'
   /** Parts to be sent as one message. They must not be changed, because other sends can share them. */
   readonly parts: readonly Uint8Array[]
+  /** Whether the message belongs to the initial sync or to a repair, which are the only ones that may be compressed. */
+  readonly isRepair: boolean
 }
 
 /** Why a peer stopped: `left` if it shut down, or `failed` if it was declared dead. */

@@ -126,6 +126,10 @@ function network(counters: Counters): Family[] {
       ['protocol'],
       protocols('bytes', 'received'),
     ),
+    counter('compression_saved_bytes_total', 'Bytes saved by compression, by direction.', ['direction'], () => {
+      const { savedBytesOut = 0, savedBytesIn = 0 } = counters.traffic
+      return each('direction', { sent: savedBytesOut, received: savedBytesIn })
+    }),
     counter('network_dropped_total', 'Messages not sent, because the peer was slow or unreachable.', [], () =>
       only(counters.traffic.dropped),
     ),

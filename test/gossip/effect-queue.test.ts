@@ -13,8 +13,8 @@ t.test('effects are drained once, in the order they were added', async (t) => {
   outbox.drop('c:1')
   t.same(outbox.take(), {
     sends: [
-      { to: 'a:1', via: 'datagram', parts: [one, two] },
-      { to: 'b:1', via: 'stream', parts: [two] },
+      { to: 'a:1', via: 'datagram', parts: [one, two], isRepair: false },
+      { to: 'b:1', via: 'stream', parts: [two], isRepair: true },
     ],
     notices: [{ kind: 'drain' }],
     links: ['b:1'],

@@ -1,23 +1,43 @@
-import { bulkBit, type FrameChunk, chunkBytes, chunkBytesMax, encodeChunks, moreBit, headerBytes } from './frame.js'
+import {
+  bulkBit,
+  type FrameChunk,
+  chunkBytes,
+  chunkBytesMax,
+  compressChunk,
+  encodeChunks,
+  moreBit,
+  headerBytes,
+} from './frame.js'
 
 /** Most bytes of small frames that go out in one write. */
 const batchBytesMax = 256 * 1024
 
-/** The content of one write: its total size, and the number of frames that it completes. */
+/** The content of one write. */
 export interface Batch {
   readonly buffers: readonly Uint8Array[]
+  /** The total size before compression. */
   readonly bytes: number
+  /** How much smaller than `bytes` the buffers are. */
+  readonly savedBytes: number
+  /** The number of frames that the batch completes. */
   readonly frames: number
+}
+
+interface QueuedChunk extends FrameChunk {
+  readonly mayCompress: boolean
 }
 
 interface BulkFrame {
   readonly parts: readonly Uint8Array[]
   readonly bytes: number
+  readonly mayCompress: boolean
 }
 
 /**
  * Frames waiting to be sent to one peer. Small and bulk frames have a queue each: a batch takes the small frames first
  * and then a single chunk of bulk. The caller bounds the queue, by `bytes`.
+ *
+ * Frames are compressed only when they are taken, because the next connection may lead to an earlier release.
  */
 export class FrameQueue {
   /** Bytes to send, headers included. */
@@ -25,7 +45,7 @@ export class FrameQueue {
   /** How many frames of each kind have been taken or dropped, without and with those of the latest batch. */
   readonly #goneBefore = { small: 0, bulk: 0 }
   readonly #gone = { small: 0, bulk: 0 }
-  #small: FrameChunk[] = []
+  #small: QueuedChunk[] = []
   /** Index of the first small frame still to be sent. */
   #head = 0
   #bulk: BulkFrame[] = []
@@ -33,11 +53,11 @@ export class FrameQueue {
   #cursor = { sent: 0, part: 0, at: 0 }
 
   /** Appends a frame. Its parts are not copied and must not change. */
-  add(parts: readonly Uint8Array[]): void {
+  add(parts: readonly Uint8Array[], mayCompress = false): void {
     let bytes = 0
     for (const part of parts) bytes += part.length
-    if (bytes <= chunkBytesMax) this.#small.push({ header: bytes, parts })
-    else this.#bulk.push({ parts, bytes })
+    if (bytes <= chunkBytesMax) this.#small.push({ header: bytes, parts, mayCompress })
+    else this.#bulk.push({ parts, bytes, mayCompress })
     this.bytes += wireBytes(bytes)
   }
 
@@ -57,8 +77,8 @@ export class FrameQueue {
   }
 
   /** Removes and returns the next batch; undefined if the queue is empty. */
-  take(): Batch | undefined {
-    const chunks: FrameChunk[] = []
+  take(allowsCompression = false): Batch | undefined {
+    const chunks: QueuedChunk[] = []
     let bytes = 0
     let frames = 0
     while (this.#head < this.#small.length && bytes < batchBytesMax) {
@@ -85,7 +105,9 @@ export class FrameQueue {
     }
     if (chunks.length === 0) return undefined
     this.bytes -= bytes
-    return { buffers: encodeChunks(chunks), bytes, frames }
+    if (!allowsCompression) return { buffers: encodeChunks(chunks), bytes, savedBytes: 0, frames }
+    const buffers = encodeChunks(chunks.map((chunk) => (chunk.mayCompress ? compressChunk(chunk) : chunk)))
+    return { buffers, bytes, savedBytes: buffers.reduce((saved, { length }) => saved - length, bytes), frames }
   }
 
   /** Restarts a partly sent bulk frame from its beginning, for a new connection. */
@@ -125,7 +147,7 @@ export class FrameQueue {
     this.#head = 0
   }
 
-  #cut(frame: BulkFrame): FrameChunk {
+  #cut(frame: BulkFrame): QueuedChunk {
     const cursor = this.#cursor
     const length = Math.min(chunkBytesMax, frame.bytes - cursor.sent)
     const parts: Uint8Array[] = []
@@ -142,7 +164,7 @@ export class FrameQueue {
     }
     cursor.sent += length
     const more = cursor.sent < frame.bytes ? moreBit : 0
-    return { header: bulkBit + more + length, parts }
+    return { header: bulkBit + more + length, parts, mayCompress: frame.mayCompress }
   }
 }
 

@@ -1,14 +1,17 @@
 import type { RejectionReason } from '../../common/pure/rejection-cause.js'
+import { compress, decompress } from './compression.js'
 
 /**
  * Frames on a byte stream, cut into chunks. Each chunk is a header and its payload:
  *
- *     u32, big endian:  bulk (1 bit) | more (1 bit) | length (30 bits), then `length` bytes
+ *     u32, big endian:  bulk (1 bit) | more (1 bit) | compressed (1 bit) | length (29 bits), then `length` bytes
  *
  * A frame of up to 64 KiB is a single chunk. A larger frame is *bulk*: every chunk except the last has exactly 64 KiB
  * and sets `more`. Single-chunk frames may be sent between the chunks of a bulk frame, so they wait for one chunk at
  * most. Bulk frames follow each other. Their total length is not announced: a receiver allocates only for bytes that
  * have arrived.
+ *
+ * `compressed` is allowed only if the hellos negotiated it. The other rules then apply to the decompressed payload.
  *
  * A header with `more` alone and length 0 ends the stream. It is needed for TLS: after `end()` on a TLS socket,
  * Node.js 20 loses bytes that are still arriving.
@@ -31,7 +34,8 @@ export const endHeader = moreBit
 export const endOfStream: Buffer = Buffer.alloc(headerBytes)
 endOfStream.writeUInt32BE(endHeader)
 
-const lengthMask = 0x3fff_ffff
+const compressedBit = 0x2000_0000
+const lengthMask = 0x1fff_ffff
 
 /** Smaller parts are copied into one buffer; larger ones are written as they are. */
 const copyBytesMax = 4 * 1024
@@ -45,6 +49,14 @@ export interface FrameChunk {
 /** The payload length of a chunk. */
 export function chunkBytes(chunk: FrameChunk): number {
   return chunk.header & lengthMask
+}
+
+/** Returns the chunk with a compressed payload, or unchanged if that would save too little. */
+export function compressChunk(chunk: FrameChunk): FrameChunk {
+  const bytes = chunkBytes(chunk)
+  const payload = compress(chunk.parts, bytes)
+  if (payload === undefined) return chunk
+  return { header: chunk.header - bytes + compressedBit + payload.length, parts: [payload] }
 }
 
 /**
@@ -79,7 +91,7 @@ export function encodeChunks(chunks: readonly FrameChunk[]): Uint8Array[] {
 
 /**
  * Decodes frames from a stream that arrives in arbitrary pieces. Memory is bounded by `limitBytes` plus a chunk, and by
- * about twice the bytes that have arrived of a frame.
+ * about twice the bytes of a frame that have arrived, measured after decompression.
  *
  * A frame within a single `push` is a view of the pushed bytes, not a copy. So the caller must not reuse them; Node.js
  * allocates new memory for each read. Receivers should copy small frames that they keep: a view holds the whole read.
@@ -87,8 +99,12 @@ export function encodeChunks(chunks: readonly FrameChunk[]): Uint8Array[] {
 export class FrameDecoder {
   /** Largest frame accepted, in bytes. May change between pushes. */
   limitBytes: number
+  /** Whether compressed chunks are accepted. May change between chunks. */
+  allowsCompression = false
   /** Complete chunks decoded so far. */
   chunks = 0
+  /** The number of bytes that compression has saved on those chunks. */
+  savedBytes = 0
   readonly #frame: (bytes: Uint8Array) => void
   readonly #end: () => void
   /** The header of the current chunk, and the number of its bytes read while it is incomplete. */
@@ -140,7 +156,8 @@ export class FrameDecoder {
         const refusal = this.#refusal(length)
         if (refusal !== undefined) return refusal
         if (end - at >= length) {
-          this.#take(bytes.subarray(at, at + length))
+          const invalid = this.#take(bytes.subarray(at, at + length))
+          if (invalid !== undefined) return invalid
           at += length
           continue
         }
@@ -148,12 +165,17 @@ export class FrameDecoder {
         this.#filled = 0
       }
       at += this.#fill(this.#chunk, at === 0 ? bytes : bytes.subarray(at))
+      const invalid = this.#filled === (this.#header & lengthMask) ? this.#take(this.#chunk) : undefined
+      if (invalid !== undefined) return invalid
     }
     return undefined
   }
 
   #refusal(length: number): RejectionReason | undefined {
     if (length > chunkBytesMax) return { cause: 'size', reason: `chunk of ${length} bytes, more than ${chunkBytesMax}` }
+    if ((this.#header & compressedBit) !== 0) {
+      return this.allowsCompression ? undefined : { cause: 'malformed', reason: 'unexpected compressed chunk' }
+    }
     const bulk = this.#header >= bulkBit
     const more = (this.#header & moreBit) !== 0
     if (more && !(bulk && length === chunkBytesMax)) {
@@ -178,14 +200,21 @@ export class FrameDecoder {
     }
     chunk.set(count === bytes.length ? bytes : bytes.subarray(0, count), this.#filled)
     this.#filled = filled
-    if (filled === length) {
-      this.#chunk = undefined
-      this.#take(chunk)
-    }
     return count
   }
 
-  #take(chunk: Uint8Array): void {
+  /** Handles the complete payload of the current chunk. */
+  #take(payload: Uint8Array): RejectionReason | undefined {
+    this.#chunk = undefined
+    if ((this.#header & compressedBit) === 0) return void this.#addToFrame(payload)
+    const plain = decompress(payload, chunkBytesMax)
+    if ('cause' in plain) return plain
+    this.#header -= compressedBit
+    this.savedBytes += plain.length - payload.length
+    return this.#refusal(plain.length) ?? void this.#addToFrame(plain)
+  }
+
+  #addToFrame(chunk: Uint8Array): void {
     const header = this.#header
     this.#header = 0
     this.chunks++

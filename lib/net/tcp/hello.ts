@@ -12,9 +12,9 @@ export const helloBytesMax = 2_048
 /**
  * The first frame in each direction of a connection.
  *
- *     u8 version, 8 bytes instance, u32 serial, u16 length and cluster, u16 length and name
+ *     u8 version, 8 bytes instance, u32 serial, u16 length and cluster, u16 length and name, u8 compress
  *
- * Later releases may append fields. Receivers ignore bytes after the name.
+ * Later releases may append fields, and receivers ignore those they don't know. Up to 1.8.0, it ended with the name.
  */
 export interface Hello {
   /** Identifies the sender's open sockets: random, 16 hexadecimal digits. */
@@ -24,13 +24,18 @@ export interface Hello {
   readonly cluster: string
   /** The address that other peers dial. */
   readonly name: string
+  /** The sender's `compress` option. It is `false` for releases that don't support compression. */
+  readonly compress?: boolean | undefined
 }
+
+/** The values of `compress`, indexed by their byte. A missing or unknown byte is treated as `false`. */
+const compressValues = [false, undefined, true]
 
 /** Encodes the first bytes of a connection: the preamble, and the hello as a frame. */
 export function encodeHello(hello: Hello): Uint8Array {
   const cluster = Buffer.from(hello.cluster)
   const name = Buffer.from(hello.name)
-  const bytes = Buffer.alloc(preamble.length + headerBytes + 17 + cluster.length + name.length)
+  const bytes = Buffer.alloc(preamble.length + headerBytes + 18 + cluster.length + name.length)
   bytes.set(preamble)
   let at = bytes.writeUInt32BE(bytes.length - preamble.length - headerBytes, preamble.length)
   at = bytes.writeUInt8(protocolVersion, at)
@@ -39,7 +44,8 @@ export function encodeHello(hello: Hello): Uint8Array {
   at = bytes.writeUInt16BE(cluster.length, at)
   at += cluster.copy(bytes, at)
   at = bytes.writeUInt16BE(name.length, at)
-  name.copy(bytes, at)
+  at += name.copy(bytes, at)
+  bytes.writeUInt8(compressValues.indexOf(hello.compress), at)
   return bytes
 }
 
@@ -56,11 +62,13 @@ export function decodeHello(frame: Uint8Array): Hello | RejectionReason {
     const name = utf8.decode(bytes.subarray(nameAt + 2, end))
     const address = parseAddress(name, 1)
     if (formatAddress(address.host, address.port) !== name) return { ...malformed, reason: 'malformed name in hello' }
+    const compress = bytes[end] ?? 0
     return {
       instance: bytes.toString('hex', 1, 9),
       serial: bytes.readUInt32BE(9),
       cluster: utf8.decode(bytes.subarray(15, nameAt)),
       name,
+      compress: compress < compressValues.length && compressValues[compress],
     }
   } catch {
     return malformed

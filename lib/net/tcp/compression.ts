@@ -1,0 +1,64 @@
+/**
+ * Compresses the payload of a single chunk:
+ *
+ *     u16 length, `length` bytes of Brotli, padding
+ *
+ * No state is kept between chunks, so a connection needs no extra memory, and compressed and plain chunks can
+ * alternate. Brotli at quality 1 matches deflate's ratio in half the time, and skips incompressible data quickly.
+ */
+import type { RejectionReason } from '../../common/pure/rejection-cause.js'
+import { codeOf } from '../../common/thrown.js'
+
+/**
+ * Smaller chunks are sent plain, because they would save about one packet at most. The receiver enforces this too, so
+ * that a read can't make it create thousands of decoders.
+ */
+const minPlainBytes = 2 << 10
+
+/**
+ * The sender pads a payload that would expand by more than this factor. It limits both the receiver's work per read and
+ * the amount of data that socket buffers can hold ahead of a call or heartbeat.
+ */
+const maxExpansion = 8
+
+/** A chunk is sent plain unless compression saves at least this fraction of it. */
+const minSaving = 1 / 8
+
+const lengthBytes = 2
+
+/** Loaded on first use, because most peers never need it. */
+const zlib = () => process.getBuiltinModule('node:zlib')
+
+/** Whether a connection is compressed, given the `compress` option at each end. */
+export function negotiateCompression(local: boolean | undefined, remote: boolean | undefined): boolean {
+  return local !== false && remote !== false && (local === true || remote === true)
+}
+
+/** Returns the compressed payload for `parts`, which total `bytes`, or undefined if they should be sent plain. */
+export function compress(parts: readonly Uint8Array[], bytes: number): Uint8Array | undefined {
+  if (bytes < minPlainBytes) return undefined
+  const { brotliCompressSync, constants } = zlib()
+  const params = { [constants.BROTLI_PARAM_QUALITY]: 1, [constants.BROTLI_PARAM_LGWIN]: 16 }
+  const brotli = brotliCompressSync(Buffer.concat(parts, bytes), { params })
+  if (lengthBytes + brotli.length > bytes * (1 - minSaving)) return undefined
+  const payload = Buffer.alloc(Math.max(lengthBytes + brotli.length, Math.ceil(bytes / maxExpansion)))
+  payload.set(brotli, payload.writeUInt16BE(brotli.length))
+  return payload
+}
+
+/** Returns the plain bytes, or the reason if the payload is invalid or expands beyond `maxBytes`. Never throws. */
+export function decompress(payload: Uint8Array, maxBytes: number): Uint8Array | RejectionReason {
+  const end = lengthBytes + ((payload[0]! << 8) | payload[1]!)
+  if (end > payload.length) return { cause: 'malformed', reason: 'truncated compressed chunk' }
+  const maxOutputLength = Math.min(maxBytes, payload.length * maxExpansion)
+  let plain: Uint8Array
+  try {
+    plain = zlib().brotliDecompressSync(payload.subarray(lengthBytes, end), { maxOutputLength })
+  } catch (error) {
+    if (codeOf(error) !== 'ERR_BUFFER_TOO_LARGE') return { cause: 'malformed', reason: 'corrupt compressed chunk' }
+    const reason = `compressed chunk of ${payload.length} bytes expands to more than ${maxOutputLength}`
+    return { cause: 'size', reason }
+  }
+  if (plain.length >= Math.max(minPlainBytes, payload.length)) return plain
+  return { cause: 'malformed', reason: `compressed chunk of ${payload.length} bytes expands to only ${plain.length}` }
+}
