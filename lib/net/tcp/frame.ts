@@ -12,6 +12,7 @@ import { compress, decompress } from './compression.js'
  * have arrived.
  *
  * `compressed` is allowed only if the hellos negotiated it. The other rules then apply to the decompressed payload.
+ * A header with `more` and `compressed` and length 0 is an acknowledgment; see `compression-window.ts`.
  *
  * A header with `more` alone and length 0 ends the stream. It is needed for TLS: after `end()` on a TLS socket,
  * Node.js 20 loses bytes that are still arriving.
@@ -36,6 +37,15 @@ endOfStream.writeUInt32BE(endHeader)
 
 const compressedBit = 0x2000_0000
 const lengthMask = 0x1fff_ffff
+
+const ackHeader = moreBit + compressedBit
+
+/** Encodes `count` acknowledgments, which can be written between any two chunks. */
+export function encodeAcks(count: number): Buffer {
+  const bytes = Buffer.alloc(count * headerBytes)
+  for (let at = 0; at < bytes.length;) at = bytes.writeUInt32BE(ackHeader, at)
+  return bytes
+}
 
 /** Smaller parts are copied into one buffer; larger ones are written as they are. */
 const copyBytesMax = 4 * 1024
@@ -106,7 +116,8 @@ export class FrameDecoder {
   /** The number of bytes that compression has saved on those chunks. */
   savedBytes = 0
   readonly #frame: (bytes: Uint8Array) => void
-  readonly #end: () => void
+  readonly #end: (() => void) | undefined
+  readonly #ack: (() => void) | undefined
   /** The header of the current chunk, and the number of its bytes read while it is incomplete. */
   #header = 0
   #headerBytes = 0
@@ -117,10 +128,11 @@ export class FrameDecoder {
   #bulk: Uint8Array[] = []
   #bulkBytes = 0
 
-  constructor(limitBytes: number, frame: (bytes: Uint8Array) => void, end: () => void = () => undefined) {
+  constructor(limitBytes: number, frame: (bytes: Uint8Array) => void, end?: () => void, ack?: () => void) {
     this.limitBytes = limitBytes
     this.#frame = frame
     this.#end = end
+    this.#ack = ack
   }
 
   /** Whether a frame is incomplete. */
@@ -149,7 +161,12 @@ export class FrameDecoder {
         }
         if (this.#header === endHeader) {
           this.#header = 0
-          this.#end()
+          this.#end?.()
+          continue
+        }
+        if (this.#header === ackHeader && this.allowsCompression) {
+          this.#header = 0
+          this.#ack?.()
           continue
         }
         const length = this.#header & lengthMask
