@@ -107,6 +107,7 @@ t.test("an invalid value is refused with the option's name and rule", async (t) 
     [{ maxPeers: 1.5 }, /maxPeers must be an integer.*, got 1\.5/],
     [{ phi: NaN }, /phi\.threshold must be .*, got NaN/],
     [{ phi: 'high' }, /phi must be an object.*, got "high"/],
+    [{ compress: 'gzip' }, /compress must be true or false.*, got "gzip"/],
     [{ udp: 1 }, /udp must be true or false.*, got 1/],
     [{ cluster: '' }, /cluster must be a string of 1 to 255.*, got ""/],
     [{ preset: 'moon' }, /preset must be local, lan, wan.*, got "moon"/],

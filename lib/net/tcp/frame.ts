@@ -223,12 +223,17 @@ export class FrameDecoder {
   /** Handles the complete payload of the current chunk. */
   #take(payload: Uint8Array): RejectionReason | undefined {
     this.#chunk = undefined
-    if ((this.#header & compressedBit) === 0) return void this.#addToFrame(payload)
+    if ((this.#header & compressedBit) !== 0) return this.#takeCompressed(payload)
+    this.#addToFrame(payload)
+    return undefined
+  }
+
+  #takeCompressed(payload: Uint8Array): RejectionReason | undefined {
     const plain = decompress(payload, chunkBytesMax)
     if ('cause' in plain) return plain
     this.#header -= compressedBit
     this.savedBytes += plain.length - payload.length
-    return this.#refusal(plain.length) ?? void this.#addToFrame(plain)
+    return this.#refusal(plain.length) ?? this.#take(plain)
   }
 
   #addToFrame(chunk: Uint8Array): void {

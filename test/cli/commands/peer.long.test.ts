@@ -10,6 +10,7 @@ import { until } from '../../fixtures/until.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { ask, served } from '../../http/fixtures/ask.js'
 import { counterShares } from '../../http/fixtures/counter-shares.js'
+import { savedBytes } from '../../http/fixtures/saved-bytes.js'
 import { freePorts, Script } from '../../fixtures/script.js'
 import { noPostgres, password, postgres } from '../../queue/fixtures/postgres.js'
 import { telepathine } from '../fixtures/run.js'
@@ -224,6 +225,28 @@ for (const [setting, flags, env, expectedShares] of [
       t.strictSame((await ask(seed, '/counters')).json, { counters: [counter] })
       t.equal(await counterShares(seed), shares, `shares after ${restarts} restarts`)
     }
+  })
+}
+
+for (const [flags, env, seedOption, isCompressed] of [
+  [[], {}, undefined, false],
+  [[], {}, true, true],
+  [['--compress'], {}, undefined, true],
+  [[], { TELEPATHINE_COMPRESS: 'true' }, undefined, true],
+  [['--no-compress'], { TELEPATHINE_COMPRESS: 'true' }, true, false],
+  [[], { TELEPATHINE_COMPRESS: 'false' }, true, false],
+] as const) {
+  const setting = JSON.stringify({ flags, env, seedOption })
+  t.test(`the initial sync is ${isCompressed ? 'compressed' : 'plain'} with ${setting}`, async (t) => {
+    const seed = await served(t, { compress: seedOption })
+    const text = 'a line of text\n'.repeat(5_000)
+    seed.map('pages').set('home', text)
+    const peer = { port: await freePorts(1) }
+    const args = ['peer', `:${peer.port}`, seed.name, '--no-apps', '--data', await folder(t), ...flags]
+    const script = new Script(t, 'lib/cli/main.ts', args, env)
+    t.ok(await script.prints((lines) => lines.length > 0), script.stderr)
+    await until(async () => (await ask(peer, '/maps/pages/home')).status === 200)
+    t.equal((await savedBytes(peer)).received > 0, isCompressed)
   })
 }
 

@@ -1,0 +1,39 @@
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import t from 'tap'
+import * as present from '../../lib/index.js'
+import { fileMs } from '../fixtures/limits.js'
+import { besideReleases, releasedPackage } from '../fixtures/release.js'
+import { until } from '../fixtures/until.js'
+import { savedBytes } from '../http/fixtures/saved-bytes.js'
+import { logText } from '../net/fixtures/compressible.js'
+
+t.setTimeout(fileMs)
+
+const text = logText(1 << 20)
+
+for (const release of besideReleases) {
+  t.test(`peers compress between themselves, but not with ${release.version}`, async (t) => {
+    const entry = pathToFileURL(join(await releasedPackage(release.commit), 'dist/lib/index.js'))
+    const earlier = (await import(entry.href)) as typeof present
+    const peers: present.Telepathine[] = []
+
+    /** Adds a peer with a large value, and waits until every peer has all values. */
+    async function add({ Telepathine }: typeof present, options: present.TelepathineOptions): Promise<void> {
+      const seeds = peers.map(({ name }) => name)
+      const peer = new Telepathine(0, seeds, { network: 'the key of this test', http: true, ...options })
+      peer.on('peer:rejected', ({ reason }) => t.fail(reason))
+      t.teardown(() => peer.stop())
+      peer.set('text', text)
+      peers.push(await peer.start().ready())
+      await until(() => peers.every((a) => peers.every((b) => a === b || a.getRemote(b.name, 'text') === text)))
+    }
+
+    await add(present, { compress: true })
+    await add(earlier, {})
+    t.strictSame(await savedBytes(peers[0]!), { sent: 0, received: 0 })
+    await peers.pop()!.stop()
+    await add(present, {})
+    t.ok((await savedBytes(peers[0]!)).sent > text.length / 2)
+  })
+}

@@ -1,0 +1,112 @@
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import t, { type Test } from 'tap'
+import type { SocketLimits } from '../../../lib/net/limits.js'
+import { SocketTransport } from '../../../lib/net/sockets.js'
+import { bytesPerAck, CompressionWindow, maxUnackedBytes } from '../../../lib/net/tcp/compression-window.js'
+import { chunkBytesMax, encodeAcks, FrameDecoder } from '../../../lib/net/tcp/frame.js'
+import { encodeHello } from '../../../lib/net/tcp/hello.js'
+import { preamble } from '../../../lib/net/tcp/sniff.js'
+import { until } from '../../fixtures/until.js'
+import { RecordingTransport } from '../fixtures/recording-transport.js'
+
+/** Each chunk of this frame saves `savedPerChunk`, and the whole frame saves five windows. */
+const frame = Buffer.alloc(12 << 20)
+const savedPerChunk = (chunkBytesMax * 7) / 8
+
+async function open(t: Test, limits: Partial<SocketLimits> = {}): Promise<RecordingTransport<SocketTransport>> {
+  const recording = await new RecordingTransport(new SocketTransport(limits)).open({ compress: true })
+  t.teardown(() => recording.transport.close(0))
+  return recording
+}
+
+/** Connects a peer that reads everything but acknowledges nothing. It always uses the same name. */
+async function connectReader(t: Test, port: number, instance: string, compress: boolean) {
+  const name = '127.0.0.1:1'
+  const socket = connect(port, '127.0.0.1').on('error', () => undefined)
+  t.teardown(() => socket.destroy())
+  socket.write(encodeHello({ instance, serial: 1, cluster: 'test', name, compress }))
+  const frames: Uint8Array[] = []
+  const errors: unknown[] = []
+  const decoder = new FrameDecoder(frame.length, (bytes) => frames.push(bytes))
+  decoder.allowsCompression = compress
+  await once(socket, 'readable')
+  socket.read(preamble.length)
+  socket.on('data', (bytes: Buffer) => errors.push(...[decoder.push(bytes)].filter(Boolean)))
+  await until(() => frames.length === 1)
+  frames.length = 0
+  return { name, socket, decoder, frames, errors }
+}
+
+t.test('the window closes at its limit, and reopens with an acknowledgment', async (t) => {
+  const window = new CompressionWindow()
+  window.sent(maxUnackedBytes - 1)
+  t.notOk(window.isFull)
+  window.sent(1)
+  t.ok(window.isFull)
+  window.sent(bytesPerAck)
+  t.strictSame([window.acknowledged(), window.acknowledged(), window.acknowledged()], [false, true, false])
+})
+
+t.test("surplus acknowledgments don't enlarge the window", async (t) => {
+  const window = new CompressionWindow()
+  window.acknowledged()
+  window.sent(maxUnackedBytes)
+  t.ok(window.isFull)
+})
+
+t.test('the receiver carries the remainder over to the next acknowledgment', async (t) => {
+  const window = new CompressionWindow()
+  const reads = [bytesPerAck - 1, 1, 2.5 * bytesPerAck, 0.5 * bytesPerAck]
+  t.strictSame(
+    reads.map((bytes) => window.received(bytes)),
+    [0, 1, 2, 1],
+  )
+})
+
+t.test('a sender waits for acknowledgments, and reports it if none arrives', async (t) => {
+  const sender = await open(t, { answerMs: 20, sweepMs: 10 })
+  const reader = await connectReader(t, sender.port, '00000000000000aa', true)
+  sender.transport.sendFrame(reader.name, [frame], true)
+  for (const limit of [maxUnackedBytes, maxUnackedBytes + bytesPerAck]) {
+    await until(() => reader.decoder.savedBytes >= limit)
+    // An empty frame responds to everything sent so far, so only the full window is left to report.
+    sender.events.length = 0
+    reader.socket.write(Buffer.alloc(4))
+    await sender.until('frame')
+    sender.events.length = 0
+    await sender.until('unanswered')
+    t.equal(sender.transport.traffic.savedBytesOut, Math.ceil(limit / savedPerChunk) * savedPerChunk)
+    reader.socket.write(encodeAcks(1))
+  }
+})
+
+t.test('two peers can fill their windows at the same time', async (t) => {
+  const [a, b] = await Promise.all([open(t), open(t)])
+  a.transport.sendFrame(b.name, [Buffer.from('connect')])
+  await b.until('frame')
+  a.transport.sendFrame(b.name, [frame], true)
+  b.transport.sendFrame(a.name, [frame], true)
+  for (const each of [a, b]) await each.until('frame', ({ bytes }) => frame.equals(bytes))
+  const savedBytes = (frame.length * 7) / 8
+  for (const each of [a, b]) t.match(each.transport.traffic, { savedBytesOut: savedBytes, savedBytesIn: savedBytes })
+  await until(() => a.transport.traffic.frameBytesOut === b.transport.traffic.frameBytesIn)
+})
+
+t.test('closing a transport still sends the frames that wait for the window', async (t) => {
+  const [a, b] = await Promise.all([open(t), open(t)])
+  a.transport.sendFrame(b.name, [frame], true)
+  await a.transport.close(60_000)
+  t.ok(frame.equals((await b.until('frame')).bytes))
+})
+
+t.test('a peer that takes over in the middle of a compressed frame receives all of it plain', async (t) => {
+  const sender = await open(t)
+  const first = await connectReader(t, sender.port, '00000000000000aa', true)
+  sender.transport.sendFrame(first.name, [frame], true)
+  await until(() => first.decoder.savedBytes >= maxUnackedBytes)
+  const second = await connectReader(t, sender.port, '00000000000000bb', false)
+  await until(() => second.frames.length > 0 || second.errors.length > 0)
+  t.strictSame(second.errors, [])
+  t.ok(frame.equals(second.frames[0]!))
+})
