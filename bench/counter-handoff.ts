@@ -12,7 +12,7 @@
  */
 import type { CounterHandoffCommands } from './children/counter-handoff.js'
 import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
-import { inTurns, type Values } from './lib/in-turns.js'
+import { compareOption } from './lib/compare-option.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { sleep, until } from './lib/time.js'
 
@@ -37,31 +37,7 @@ const units = {
   'received during the join': 'bytes',
   'sent during the join': 'bytes',
 }
-type Quantity = keyof typeof units
-type Restart = Record<Quantity, number>
-const quantities = Object.keys(units) as Quantity[]
-
-async function compare(part: string, perSecond: number): Promise<Figure[]> {
-  async function measure(round: number): Promise<Values<string>> {
-    const isWithFirst = round % 2 === 0
-    const [first, second] = [await restart(isWithFirst, perSecond), await restart(!isWithFirst, perSecond)]
-    const [on, off] = isWithFirst ? [first, second] : [second, first]
-    return Object.fromEntries(
-      quantities.flatMap((name) => [
-        [`${name} without`, off[name]],
-        [`${name} with`, on[name]],
-        [`${name} ratio`, on[name] / off[name]],
-      ]),
-    )
-  }
-
-  const columns = await inTurns(args, { ours: async () => ({ measure }) }, { rounds: args.repetitions ?? 9 })
-  return quantities.flatMap((name) => [
-    { name: `${part}: ${name}, without the option`, unit: units[name], ...columns(`${name} without`) },
-    { name: `${part}: ${name}, with the option`, unit: units[name], ...columns(`${name} with`) },
-    { name: `${part}: ${name}, ratio per round`, unit: 'times', ...columns(`${name} ratio`) },
-  ])
-}
+type Restart = Record<keyof typeof units, number>
 
 /** Replaces one peer of a new cluster, and verifies the shares and the total. */
 async function restart(counterHandoff: boolean, perSecond: number): Promise<Restart> {
@@ -109,7 +85,9 @@ async function untilAllHave(peers: readonly Process[], what: 'shares' | 'total',
 
 const figures: Figure[] = []
 for (const [part, perSecond] of Object.entries(parts)) {
-  if (args.runs(part)) figures.push(...(await compare(part, perSecond)))
+  if (!args.runs(part)) continue
+  const measure = (counterHandoff: boolean) => restart(counterHandoff, perSecond)
+  figures.push(...(await compareOption(args, { part, units, rounds: args.repetitions ?? 9, measure })))
 }
 report('counter-handoff', figures, args)
 process.exit()

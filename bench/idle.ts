@@ -7,10 +7,10 @@
  *     node --import tsx bench/idle.ts [--rivals] [defaults patient]
  *     node --import tsx bench/idle.ts --rivals aged --minutes 20
  */
-import { readFileSync } from 'node:fs'
 import { Cluster } from './lib/cluster.js'
 import { failureCluster, failureClusters } from './lib/failure-clusters.js'
 import { anew, inTurns, type Contender, type Values } from './lib/in-turns.js'
+import { interfaceBytes } from './lib/interface-bytes.js'
 import { ownNetwork } from './lib/network.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
@@ -33,10 +33,10 @@ async function measure(pids: readonly number[], waitMs = settleMs): Promise<Reco
   await sleep(waitMs)
   const begun = now()
   const before = pids.map(usageOf)
-  const bytesBefore = loopbackBytes()
+  const bytesBefore = interfaceBytes('lo')
   await sleep(windowMs)
   const seconds = (now() - begun) / 1_000
-  const bytes = loopbackBytes() - bytesBefore
+  const bytes = interfaceBytes('lo') - bytesBefore
   const after = pids.map(usageOf)
   const cpu = after.map(({ cpuMs }, i) => (cpuMs - (before[i]?.cpuMs ?? NaN)) / (seconds * 10))
   const memory = after.map(({ privateBytes }) => privateBytes / 1e6)
@@ -75,19 +75,6 @@ async function measureAged(minutes: number): Promise<Figure> {
   }
   const columns = await inTurns(args, { ours: aging('ours'), serf: aging('serf') }, { rounds: 4 })
   return { name: `CPU of each, after ${minutes} minutes`, unit: '% of a core', ...columns('cpu') }
-}
-
-/** Bytes sent over loopback so far, with IP, UDP and TCP headers; NaN: the system has no such counter. */
-function loopbackBytes(): number {
-  try {
-    const line =
-      readFileSync('/proc/net/dev', 'utf8')
-        .split('\n')
-        .find((text) => text.trim().startsWith('lo:')) ?? ''
-    return Number(line.trim().split(/\s+/)[9])
-  } catch {
-    return NaN
-  }
 }
 
 const figures: Figure[] = []

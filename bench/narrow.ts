@@ -5,16 +5,16 @@
  *     node --import tsx bench/narrow.ts [return]
  */
 import type { NarrowCommands } from './children/narrow.js'
-import { endAll, spawnChildren, type Child } from './lib/child.js'
+import type { Child } from './lib/child.js'
 import { anew, inTurns, type Values } from './lib/in-turns.js'
-import { connect, hosts, startNetwork, type NarrowLink } from './lib/narrow-link.js'
+import { overLink } from './lib/linked-pair.js'
+import { hosts, startNetwork, type NarrowLink } from './lib/narrow-link.js'
 import { readArguments, report } from './lib/report.js'
 import { now } from './lib/time.js'
 
 const args = readArguments(['return'])
 await startNetwork()
 
-const bitsPerSecond = 10_000_000
 const writers = 5
 /** Each value has 1,000 bytes. */
 const keysOfWriter = args.quick ? 100 : 1_000
@@ -43,18 +43,7 @@ const stream: Transfer = async (sender, receiver) => {
   return { ms: await receiver.call('readStream', senderHost, length) }
 }
 
-async function overLink(transfer: Transfer): Promise<Values<Quantity>> {
-  const [sender, receiver] = (await spawnChildren<NarrowCommands>(2, 'narrow', { ownNetwork: true })) as [End, End]
-  const link = connect([sender.pid, receiver.pid], bitsPerSecond)
-  try {
-    return await transfer(sender, receiver, link)
-  } finally {
-    await endAll([sender, receiver])
-    link.remove()
-  }
-}
-
-const sides = { ours: anew(() => overLink(catchUp)), tcp: anew(() => overLink(stream)) }
+const sides = { ours: anew(() => overLink('narrow', catchUp)), tcp: anew(() => overLink('narrow', stream)) }
 // The stream needs no installation, and our time means little without it.
 const columns = await inTurns<Quantity>({ wants: () => true }, sides, { rounds: args.repetitions ?? 5 })
 const name = `a link of 10 Mbit/s returns, until ${(writers * keysOfWriter) / 1_000} MB have arrived`

@@ -3,6 +3,7 @@
  * bridge between them. No route leads out, and the kernel removes each namespace after its process.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
+import { interfaceBytes } from './interface-bytes.js'
 import { ownNetwork } from './network.js'
 
 const subnet = '10.77.0.0/24'
@@ -13,6 +14,8 @@ export interface NarrowLink {
   /** Drops all packets on the way, so that the kernels of both ends learn nothing. */
   cut(): void
   mend(): void
+  /** The number of bytes delivered to the second process so far, including packet headers. */
+  deliveredBytes(): number
   /** Closing sockets keep a namespace after its process has ended, and it would answer for the next link's hosts. */
   remove(): void
 }
@@ -59,6 +62,7 @@ export function connect(pids: readonly [number, number], bitsPerSecond: number):
   return {
     cut: () => shell(`ip link set port${pids[1]} nomaster`),
     mend: () => shell(`ip link set port${pids[1]} master bridge0`),
+    deliveredBytes: () => interfaceBytes(`port${pids[1]}`),
     remove: () => shell('ip link delete bridge0'),
   }
 }

@@ -1,0 +1,52 @@
+import type { Arguments } from './arguments.js'
+import type { Figure } from './figure.js'
+import { anew, inTurns, type Values } from './in-turns.js'
+import type { RivalName } from './rivals.js'
+
+export interface OptionComparison<Quantity extends string> {
+  part: string
+  units: Record<Quantity, string>
+  rounds: number
+  measure(withOption: boolean): Promise<Record<Quantity, number>>
+  /** Alternatives to measure in the same rounds. They are compared with the runs that use the option. */
+  rivals?: Partial<Record<RivalName, () => Promise<Record<Quantity, number>>>>
+}
+
+/**
+ * Measures telepathine with and without an option, in alternating order. Returns three figures per quantity: without
+ * the option, with it, and their ratio per round. The second has the ID `<part> <quantity>`.
+ */
+export async function compareOption<Quantity extends string>(
+  args: Pick<Arguments, 'wants'>,
+  { part, units, rounds, measure, rivals = {} }: OptionComparison<Quantity>,
+): Promise<Figure[]> {
+  const quantities = Object.keys(units) as Quantity[]
+  const labeled = (label: string, valueOf: (name: Quantity) => number): Values<string> =>
+    Object.fromEntries(quantities.map((name) => [`${name} ${label}`, valueOf(name)]))
+
+  async function measureBoth(round: number): Promise<Values<string>> {
+    const isWithFirst = round % 2 === 0
+    const [first, second] = [await measure(isWithFirst), await measure(!isWithFirst)]
+    const [on, off] = isWithFirst ? [first, second] : [second, first]
+    return {
+      ...labeled('without', (name) => off[name]),
+      ...labeled('with', (name) => on[name]),
+      ...labeled('ratio', (name) => on[name] / off[name]),
+    }
+  }
+
+  const others = Object.entries(rivals).map(([rival, measureRival]) => {
+    const start = anew(() => measureRival().then((values) => labeled('with', (name) => values[name])))
+    return [rival, start] as const
+  })
+  const starters = { ours: async () => ({ measure: measureBoth }), ...Object.fromEntries(others) }
+  const columns = await inTurns<string>(args, starters, { rounds })
+  return quantities.flatMap((name) => {
+    const [title, unit] = [`${part}: ${name}`, units[name]]
+    return [
+      { name: `${title}, without the option`, unit, ...columns(`${name} without`) },
+      { id: `${part} ${name}`, name: `${title}, with the option`, unit, ...columns(`${name} with`) },
+      { name: `${title}, ratio per round`, unit: 'times', ...columns(`${name} ratio`) },
+    ]
+  })
+}
