@@ -97,6 +97,11 @@ export const rivals = {
     packages: [],
     how: 'a single `node:net` connection, which shows the capacity of the link',
   },
+  tcpBrotli: {
+    title: 'Raw TCP with Brotli',
+    packages: [],
+    how: 'a single `node:net` connection; each 16 KiB chunk is compressed separately by `node:zlib`, at quality 1',
+  },
   serf: {
     title: 'Serf',
     packages: [],

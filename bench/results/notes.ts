@@ -91,6 +91,21 @@ export const catchUp: Note = {
   tradeOff: 'Unlike a raw stream, the peer has to detect that the link is back and work out which keys it is missing.',
 }
 
+export const compressedSync: Note = {
+  topic: 'sync',
+  title: 'Compression',
+  setup:
+    'A new peer joins a peer that holds a shared map, both with `compress: true`, over the same link as for ' +
+    'catch-up. The values are the `package.json` files of the installed packages, shuffled with a fixed seed. They ' +
+    "total less than 1 MB, so the whole list is repeated under different keys. That doesn't help the compressor, " +
+    'because the list is much longer than a chunk (about 16 KiB here, and at most 64 KiB) and no state is kept ' +
+    'between chunks. Both TCP streams carry the same keys and values as JSON, which is larger than ' +
+    "telepathine's binary encoding but compresses better. The stream with Brotli uses the same settings and chunk " +
+    "size as telepathine, although larger chunks would save it more bytes. Telepathine's time includes joining the " +
+    'cluster. The values are verified after timing stops, and no receiver decodes them earlier.',
+  tradeOff: "Unlike a stream, the peer joins the cluster and gets each entry's version, so its copy stays up to date.",
+}
+
 export const memory: Note = {
   topic: 'usage',
   title: 'Memory per key',

@@ -1,0 +1,95 @@
+/**
+ * Measures the initial sync of a shared map with and without the `compress` option. Every sync uses new processes, and
+ * its values are verified afterward. The parts with a 10 Mbit/s link need root and iproute2.
+ *
+ * - `link`: 5 MB of package manifests over the link, always compared with a raw TCP stream, with and without Brotli.
+ *   The aims are at most 0.55 times the plain stream's time, and 1.15 times the compressed stream's
+ * - `loopback`, `loopback-50`: the CPU cost for 5 MB and 50 MB of manifests
+ * - `random-link`, `random-loopback`: 5 MB of random bytes. The aim is at most 1.05 times as long with the option
+ *
+ *     node --import tsx bench/compress.ts [--quick] [link loopback loopback-50 random-link random-loopback]
+ */
+import type { CompressCommands } from './children/compress.js'
+import type { JsonStreamCommands } from './children/json-stream.js'
+import { endAll, spawnChildren, type Child } from './lib/child.js'
+import { compareOption } from './lib/compare-option.js'
+import { installedManifests, randomEntries, repeatToSize } from './lib/data-sets.js'
+import { saveEntries } from './lib/entries.js'
+import { overLink } from './lib/linked-pair.js'
+import { hosts, startNetwork, type NarrowLink } from './lib/narrow-link.js'
+import { readArguments, report, type Figure } from './lib/report.js'
+import { sleep } from './lib/time.js'
+
+type Peer = Child<CompressCommands>
+type Stream = Child<JsonStreamCommands>
+
+const manifests = (bytes: number) => repeatToSize(installedManifests(), bytes)
+const parts = {
+  link: { entries: manifests, size: 5e6, compare: compareOnLink },
+  loopback: { entries: manifests, size: 5e6, compare: compareOnLoopback },
+  'loopback-50': { entries: manifests, size: 50e6, compare: compareOnLoopback },
+  'random-link': { entries: randomEntries, size: 5e6, compare: compareOnLink },
+  'random-loopback': { entries: randomEntries, size: 5e6, compare: compareOnLoopback },
+}
+const args = readArguments(Object.keys(parts))
+const chosen = Object.entries(parts).filter(([part]) => args.runs(part))
+if (chosen.some(([, { compare }]) => compare === compareOnLink)) await startNetwork()
+
+/** Lets the source finish the background work from its writes, which would otherwise count as its CPU time. */
+const settleMs = args.quick ? 100 : 1_000
+const loopback = ['127.0.0.1', '127.0.0.1'] as const
+
+async function sync(source: Peer, joiner: Peer, addresses: readonly [string, string], file: string, compress: boolean) {
+  const seed = await source.call('hold', addresses[0], file, compress)
+  await sleep(settleMs)
+  const cpuBefore = await source.call('cpuMs')
+  const joined = await joiner.call('join', addresses[1], seed, compress)
+  const sourceCpuMs = (await source.call('cpuMs')) - cpuBefore
+  await joiner.call('verify', file, joined.size)
+  return { ...joined, sourceCpuMs }
+}
+
+function compareOnLink(part: string, file: string): Promise<Figure[]> {
+  const resultOf = (time: number, link: NarrowLink) => ({ time, 'traffic to the receiver': link.deliveredBytes() })
+  const measure = (compress: boolean) =>
+    overLink('compress', async (source: Peer, joiner: Peer, link) => {
+      const { ms } = await sync(source, joiner, hosts, file, compress)
+      return resultOf(ms, link)
+    })
+  const stream = (brotli: boolean) => () =>
+    overLink('json-stream', async (sender: Stream, receiver: Stream, link) => {
+      await sender.call('listen', hosts[0], file, brotli)
+      const ms = await receiver.call('download', hosts[0], brotli)
+      await receiver.call('verify', file)
+      return resultOf(ms, link)
+    })
+  const units = { time: 'ms', 'traffic to the receiver': 'bytes' }
+  const rivals = part === 'link' ? { tcp: stream(false), tcpBrotli: stream(true) } : {}
+  // The streams need no installation, so they don't depend on `--rivals`.
+  return compareOption({ wants: () => true }, { part, units, rounds: args.repetitions ?? 5, measure, rivals })
+}
+
+function compareOnLoopback(part: string, file: string, megabytes: number): Promise<Figure[]> {
+  async function measure(compress: boolean) {
+    const pair = (await spawnChildren<CompressCommands>(2, 'compress')) as [Peer, Peer]
+    const { ms, cpuMs, sourceCpuMs, received } = await sync(...pair, loopback, file, compress).finally(() =>
+      endAll(pair),
+    )
+    return {
+      time: ms / megabytes,
+      'source CPU time': sourceCpuMs / megabytes,
+      'receiver CPU time': cpuMs / megabytes,
+      received,
+    }
+  }
+  const units = { time: 'ms/MB', 'source CPU time': 'ms/MB', 'receiver CPU time': 'ms/MB', received: 'bytes' }
+  return compareOption(args, { part, units, rounds: args.repetitions ?? 9, measure })
+}
+
+const figures: Figure[] = []
+for (const [part, { entries, size, compare }] of chosen) {
+  const bytes = args.quick ? size / 10 : size
+  figures.push(...(await compare(part, saveEntries(entries(bytes)), bytes / 1e6)))
+}
+report('compress', figures, args)
+process.exit()

@@ -1,0 +1,19 @@
+/** Map entries that a script passes to its children in a file, because the IPC channel can't carry binary values. */
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { deserialize, serialize } from 'node:v8'
+import { scratchFolder } from './folders.js'
+
+export type Entry = readonly [key: string, value: unknown]
+
+/** Writes the entries to a temporary file, and returns its path. */
+export function saveEntries(entries: readonly Entry[]): string {
+  const file = join(scratchFolder(), 'entries')
+  writeFileSync(file, serialize(entries))
+  return file
+}
+
+export const loadEntries = (file: string): Entry[] => deserialize(readFileSync(file)) as Entry[]
+
+/** Formats an entry for a raw stream. */
+export const toJsonLine = ([key, value]: Entry): string => `${key} ${JSON.stringify(value)}\n`
