@@ -3,6 +3,7 @@ import t from 'tap'
 import { PullResponse } from '../../lib/gossip/bulk/pull-response.js'
 import { Reassembler } from '../../lib/gossip/wire/pull.js'
 import { BlockCoverage } from './coverage.js'
+import { compressedStreams, readCompressedStream } from './frames.js'
 import { corpusOf, Crash, Fuzzer } from './fuzzer.js'
 import { targets } from './targets.js'
 
@@ -20,6 +21,14 @@ t.test('the seeds of pulls reach the joining of parts and the answer to a pull',
   t.teardown(() => sinon.restore())
   new Fuzzer(targets['pulls']!, [], 1).run()
   for (const spy of spies) t.ok(spy.callCount > 5, `${spy.callCount} calls`)
+})
+
+t.test('the valid compressed seeds are accepted and decompressed', async (t) => {
+  for (const seed of compressedStreams()) {
+    const { outcome, frames } = readCompressedStream(seed)
+    t.equal(outcome, false, 'is neither rejected nor incomplete')
+    t.ok(frames.some((frame) => frame.length >= 2_048))
+  }
 })
 
 /** Harmless to all but one kind of input, which is found step by step or not at all. */

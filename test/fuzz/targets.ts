@@ -4,7 +4,6 @@ import { isShared } from '../../lib/gossip/state/entry.js'
 import type { Gossip } from '../../lib/gossip/gossip.js'
 import { TelepathineError } from '../../lib/common/errors.js'
 import { offersNetworkKey } from '../../lib/net/auth/client-hello.js'
-import { FrameDecoder } from '../../lib/net/tcp/frame.js'
 import { decodeHello, encodeHello } from '../../lib/net/tcp/hello.js'
 import { Keyring } from '../../lib/net/auth/keyring.js'
 import { Seal } from '../../lib/net/auth/seal.js'
@@ -17,6 +16,7 @@ import { Inbox } from '../../lib/socketio/inbox.js'
 import { decodeMessage, encodeMessage } from '../../lib/socketio/message.js'
 import { Cluster } from '../gossip/fixtures/cluster.js'
 import { withSum } from '../gossip/fixtures/writer-ids.js'
+import { compressedStreams, outOfBoundsStreams, plainStreams, readCompressedStream, readPlainStream } from './frames.js'
 import { idHandoff, idHandoffInputs } from './id-handoff.js'
 import { inOpenPull, withoutToken, type Framing } from './open-pull.js'
 import { loadSavedFile, savedFiles } from './saved-files.js'
@@ -37,8 +37,9 @@ export const targets: Readonly<Record<string, Target>> = {
   pulls: { seeds: messages.flatMap(withoutToken), make: () => gossip(inOpenPull()) },
   ids: { seeds: idHandoffInputs(), make: idHandoff },
   values: { seeds: values(), make: () => readValue },
-  frames: { seeds: streams(), make: () => readFrames },
-  hello: { seeds: [helloFrame()], make: () => readHello },
+  frames: { seeds: plainStreams(), make: () => readPlainStream },
+  compressed: { seeds: [...compressedStreams(), ...outOfBoundsStreams()], make: () => readCompressedStream },
+  hello: { seeds: helloFrames(), make: () => readHello },
   sniff: { seeds: openings(), make: () => readOpening },
   seal: { seeds: [Buffer.from('a message'), Buffer.alloc(200, 7)], make: seal },
   work: { seeds: workFrames(), make: () => readWork },
@@ -177,42 +178,11 @@ function socketIO(): (bytes: Uint8Array) => void {
   }
 }
 
-function word(n: number): Buffer {
-  const bytes = Buffer.alloc(4)
-  bytes.writeUInt32BE(n)
-  return bytes
-}
-
-function streams(): Uint8Array[] {
-  const chunk = Buffer.concat([word(0xc001_0000), Buffer.alloc(65_536)])
-  return [
-    Buffer.concat([word(3), Buffer.from('abc'), word(0), word(1), Buffer.from('x')]),
-    Buffer.concat([chunk, word(2), Buffer.from('hi'), word(0x8000_0005), Buffer.from('12345')]),
-    word(0x4000_0000),
-  ]
-}
-
-/** However the stream is cut, the same comes out; and never much more is held than has come. */
-function readFrames(bytes: Uint8Array): void {
-  const read = (step: number): string => {
-    let out = ''
-    const limitBytes = 100_000
-    const note = (frame: Uint8Array): void => void (out += `${frame.length} ${frame[0]} ${frame.at(-1)}, `)
-    const splitter = new FrameDecoder(limitBytes, note, () => (out += 'farewell, '))
-    for (let at = 0; at < bytes.length; at += step) {
-      const refusal = splitter.push(bytes.subarray(at, at + step))
-      assert.ok(splitter.heldBytes <= Math.min(2 * (at + step) + 1_024, limitBytes + 65_536), 'holds too much')
-      if (refusal !== undefined) return `${out}${refusal.reason}`
-    }
-    return `${out}${splitter.pending}`
-  }
-  const whole = read(Math.max(1, bytes.length))
-  for (const step of [1, 7, 1_000]) if (step * 20_000 > bytes.length) assert.equal(read(step), whole)
-}
-
-function helloFrame(): Uint8Array {
+/** A hello for each value of `compress`, and one from a release that doesn't send that byte. */
+function helloFrames(): Uint8Array[] {
   const hello = { instance: '00112233445566ff', serial: 7, cluster: 'test', name: '127.0.0.1:9000' }
-  return encodeHello(hello).subarray(preamble.length + 4)
+  const frameOf = (compress?: boolean): Uint8Array => encodeHello({ ...hello, compress }).subarray(preamble.length + 4)
+  return [frameOf(), frameOf(true), frameOf(false), frameOf().subarray(0, -1)]
 }
 
 function readHello(bytes: Uint8Array): void {
