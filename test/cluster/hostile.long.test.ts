@@ -4,10 +4,14 @@ import { connect as connectTls } from 'node:tls'
 import t, { type Test } from 'tap'
 import { Telepathine, type TelepathineOptions } from '../../lib/index.js'
 import { seededRandom } from '../../lib/common/pure/random.js'
+import type { RejectedMessage } from '../../lib/diagnostics.js'
+import { defaultConfig } from '../../lib/gossip/config.js'
+import { bulkBit, chunkBytesMax, moreBit } from '../../lib/net/tcp/frame.js'
 import { encodeHello } from '../../lib/net/tcp/hello.js'
 import { preamble } from '../../lib/net/tcp/sniff.js'
+import { chunk, compressedBit, compressedPayload, compressedZeros } from '../fixtures/chunks.js'
 import { Relay } from '../fixtures/relay.js'
-import { Script } from '../fixtures/script.js'
+import { freePorts, Script } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { mutate } from '../fuzz/mutate.js'
 
@@ -18,10 +22,16 @@ interface Health {
   readonly busyMs: number
   readonly rejections: number
   readonly rejected: number
+  readonly lastRejection?: RejectedMessage
+  /** Each time a connection went `up` or `down`, by peer. */
+  readonly linkEvents: Readonly<Record<string, readonly string[]>>
+  /** The number of keys that other peers have set. */
+  readonly updates: number
   readonly live: readonly string[]
 }
 
 const network = 'a key that no attacker has'
+const hello = { instance: 'ffeeddccbbaa9988', serial: 1, cluster: 'telepathine', name: '127.0.0.1:1' }
 const random = seededRandom(Number(process.env['FC_SEED'] ?? 1))
 
 async function victimOf(t: Test, key: string, ...seeds: string[]) {
@@ -60,7 +70,6 @@ function flood(t: Test, port: number, payloads: readonly Uint8Array[]): void {
 /** Everything that one who has no key can throw at a port. */
 async function attack(t: Test, port: number, relay: Relay, name: string): Promise<void> {
   const pick = <T>(from: readonly T[]): T => from[random.below(from.length)]!
-  const hello = { instance: 'ffeeddccbbaa9988', serial: 1, cluster: 'telepathine', name: '127.0.0.1:1' }
   const whole = Buffer.from(encodeHello(hello))
   const huge = Buffer.from([0xff, 0xff, 0xff, 0xff])
   const clientHello = relay.streams.find((bytes) => bytes[0] === 0x16) ?? Buffer.from([0x16, 3, 1, 2, 0, 1])
@@ -151,3 +160,55 @@ for (const [title, key] of [
     t.equal(script.stderr, '')
   })
 }
+
+/** Streams that end in an invalid compressed chunk, each with the cause and reason that the peer must report. */
+function invalidCompression(name: string): [title: string, stream: Uint8Array[], kind: string, reason: RegExp][] {
+  const negotiated = encodeHello({ ...hello, name, compress: true })
+  const declined = encodeHello({ ...hello, name, compress: false })
+  const valid = compressedZeros(2_048, 256)
+  const payload = compressedPayload(Buffer.alloc(2_048))
+  const truncated = chunk(compressedBit, payload.subarray(0, -1))
+  const corrupt = chunk(compressedBit, Buffer.from(payload).fill(0xff, 2))
+  const { maxFrameBytes } = defaultConfig
+  const bulkChunk = compressedZeros(chunkBytesMax, chunkBytesMax / 8, bulkBit + moreBit)
+  const bulk = [...Array<Buffer>(maxFrameBytes / chunkBytesMax).fill(bulkChunk), compressedZeros(2_048, 256, bulkBit)]
+  return [
+    ['without negotiation', [declined, valid], 'malformed', /^unexpected compressed chunk$/],
+    ['before the hello', [preamble, valid], 'malformed', /^unexpected compressed chunk$/],
+    ['truncated', [negotiated, truncated], 'malformed', /^truncated compressed chunk$/],
+    ['corrupt', [negotiated, corrupt], 'malformed', /^corrupt compressed chunk$/],
+    ['expands more than 8 times', [negotiated, compressedZeros(8_001, 1_000)], 'size', /expands to more than 8000$/],
+    ['expands to 256 MiB', [negotiated, compressedZeros(256 << 20, 60_000)], 'size', /expands to more than 65536$/],
+    ['too small', [negotiated, compressedZeros(2_047, 256)], 'malformed', /expands to only 2047$/],
+    ['exceeds maxFrameBytes', [negotiated, ...bulk], 'size', new RegExp(`^frame of more than ${maxFrameBytes} bytes$`)],
+  ]
+}
+
+t.test('an invalid compressed chunk closes only its own connection, and its cause is reported', async (t) => {
+  const { script, health, port } = await victimOf(t, '')
+  const bystander = new Telepathine(0, [health().name], { compress: true, udp: false })
+  t.teardown(() => bystander.stop())
+  await bystander.start().joined()
+  await script.prints(() => health().live.includes(bystander.name) && bystander.name in health().linkEvents)
+  const before = health()
+
+  for (const [title, stream, kind, reason] of invalidCompression(`127.0.0.1:${await freePorts(1)}`)) {
+    await t.test(title, async (t) => {
+      const { rejections } = health()
+      // Our side stays open, so only the peer can close the connection.
+      const socket = open(t, port)
+      socket.write(Buffer.concat(stream))
+      await until(() => socket.destroyed)
+      await script.prints(() => health().rejections > rejections)
+      t.match(health().lastRejection, { kind, reason })
+      t.equal(health().rejections, rejections + 1)
+      const grownMiB = (health().rss - before.rss) / 2 ** 20
+      t.ok(grownMiB < 100, `grew by ${grownMiB.toFixed(1)} MiB`)
+    })
+  }
+
+  bystander.set('key', 'value')
+  t.ok(await script.prints(() => health().updates > before.updates), 'the other connection still delivers')
+  t.strictSame(health().linkEvents[bystander.name], before.linkEvents[bystander.name], 'without reconnecting')
+  t.equal(script.stderr, '')
+})
