@@ -11,8 +11,14 @@ t.test('a source touches the parts of its row and of its own tests', async (t) =
 
 t.test('a test touches the parts that run it', async (t) => {
   t.strictSame(partsOf(['test/queue/amqp/keys.long.test.ts']), ['brokers-engines', 'newer'])
-  t.strictSame(partsOf(['test/cluster/upgrade.long.test.ts']), ['nodes-20', 'releases-real'])
+  t.strictSame(partsOf(['test/cluster/upgrade.long.test.ts']), ['compression', 'nodes-20', 'releases-real'])
   t.strictSame(partsOf(['test/files/sync.test.ts']), ['archive', 'cases', 'laptop', 'nodes', 'releases-real'])
+})
+
+t.test('the transport and its tests touch the compression part', async (t) => {
+  for (const path of ['lib/net/tcp/frame.ts', 'test/net/sockets.test.ts', 'test/cluster/authority.long.test.ts']) {
+    t.ok(partsOf([path]).includes('compression'), path)
+  }
 })
 
 t.test('a file with unknown users touches all parts', async (t) => {

@@ -1,10 +1,10 @@
 /** Chooses the parts of `.ci/deep` that changed files touch. As a program it reads paths, each ended by a zero byte. */
 import { text } from 'node:stream/consumers'
-import { hasLongCases, releaseSuiteOf, suiteOf, testFiles } from './suites.js'
+import { filesOf, hasLongCases, releaseSuiteOf, suiteOf, testFiles } from './suites.js'
 
 const packaging = 'archive laptop guides bundlers projects runtimes'
 const protocol = 'long seeds search simulation cost fuzz releases upgrade network kubernetes'
-const sockets = `${protocol} nodes laptop runtimes programs guides-package`
+const sockets = `${protocol} nodes laptop runtimes programs guides-package compression`
 const durable = 'long search simulation cost fuzz brokers newer postgres redis releases upgrade network'
 /** Tests run the programs of the guides behind proxies, in the browser and with each driver. */
 const guides = 'guides-package programs-examples network browser postgres-engine long-others projects laptop cases'
@@ -85,9 +85,10 @@ function suitesOf(file: string): string[] {
 
 function repeatsOf(file: string): string[] {
   const suite = suiteOf(file)
-  if (suite === 'quick') return ['nodes', 'archive', 'laptop']
+  const forced = filesOf('compression').includes(file) ? ['compression'] : []
+  if (suite === 'quick') return ['nodes', 'archive', 'laptop', ...forced]
   const listed = Object.entries(repeats).flatMap(([start, parts]) => (file.startsWith(start) ? parts.split(' ') : []))
-  return suite === 'gate' ? ['nodes-20', ...listed] : listed
+  return [...(suite === 'gate' ? ['nodes-20'] : []), ...listed, ...forced]
 }
 
 if (process.argv[1] === import.meta.filename) {

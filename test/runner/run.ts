@@ -1,10 +1,12 @@
 /**
  * Runs suites and test files side by side. Ends with the ten slowest files, the names of the failures, and the counts.
  *
- *     node --import tsx test/runner/run.ts [--jobs 3] [--complete] <suite or file>…
+ *     node --import tsx test/runner/run.ts [--jobs 3] [--complete] [--compress] <suite or file>…
  *
  * The suite `cases` has the long cases in files of quick tests; `long` includes it.
  * The suite `web` repeats the quick tests and long cases of the store adapters.
+ * The suite `compression` repeats the tests that use real sockets. It is meant for `--compress`, which forces
+ * compression on, and fails unless that saves bytes without encryption, with a network key and with certificates.
  * With `--complete`, a test that is left out for want of a program fails. All output stays in `.tap/logs`.
  */
 import { spawn } from 'node:child_process'
@@ -19,6 +21,7 @@ import { fileMs, silenceMs } from '../fixtures/limits.js'
 import { transpiled } from '../fixtures/script.js'
 import { Progress } from './progress.js'
 import { Report } from './report.js'
+import { forceCompression, readSavings } from './savings.js'
 import {
   crowds,
   filesOf,
@@ -57,6 +60,7 @@ const { values: options, positionals } = parseArgs({
   options: {
     jobs: { type: 'string' },
     complete: { type: 'boolean', default: false },
+    compress: { type: 'boolean', default: false },
   },
 })
 const names = positionals.length > 0 ? positionals : ['quick']
@@ -67,6 +71,7 @@ if (!Number.isInteger(slots) || slots < 1) throw new Error(`--jobs must be a pos
 
 process.chdir(top)
 mkdirSync(logs, { recursive: true })
+if (options.compress) forceCompression(join(top, logs, 'savings.txt'))
 const waiting = names.flatMap((name) => jobsOf(name))
 const reports: Report[] = []
 const progress = new Progress(
@@ -172,6 +177,10 @@ function summarize(): boolean {
   const failed = reports.flatMap(({ failures }) => failures.map(({ name }) => name))
   if (options.complete) failed.push(...leftOut)
   else for (const name of leftOut) console.log(`skipped: ${name}`)
+  for (const { mode, bytes } of options.compress ? readSavings() : []) {
+    console.log(`compression saved ${bytes} bytes (${mode})`)
+    if (bytes === 0) failed.push(`nothing was compressed (${mode})`)
+  }
   for (const name of failed) console.log(`failed: ${name.slice(0, 400)}`)
   const passed = reports.reduce((sum, report) => sum + report.passed, 0)
   const skipped = reports.reduce((sum, report) => sum + report.skipped, 0)

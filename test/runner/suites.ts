@@ -139,10 +139,21 @@ export function releaseSuiteOf(file: string): string | undefined {
   return ['gossip', 'simulation'].includes(folderOf(file)) ? 'releases-simulated' : 'releases-real'
 }
 
+/**
+ * The tests that the `compression` part repeats with compression forced on. The tests of the option itself are left
+ * out, because they check its default.
+ */
+function socketFiles(): string[] {
+  const inGate = gateFiles.filter((file) => ['cluster', 'peer', 'socketio'].includes(folderOf(file)))
+  const others = testFiles().filter((file) => folderOf(file) === 'net' || file.startsWith('test/cluster/authority.'))
+  return [...inGate, ...others].filter((file) => !file.includes('compression'))
+}
+
 /** The files of a suite; none if there is no such suite. `long` has those of `gate` and of all parts. */
 export function filesOf(suite: string): string[] {
   if (suite === 'long') return testFiles().filter(isLong)
   if (suite === 'gate') return [...gateFiles]
+  if (suite === 'compression') return socketFiles()
   if (suite.startsWith('releases-')) return testFiles().filter((file) => releaseSuiteOf(file) === suite)
   const files = testFiles().filter((file) => suiteOf(file) === suite)
   const first = (deepSuites[suite] ?? []).flatMap((start) => files.filter((file) => file.startsWith(start)))
