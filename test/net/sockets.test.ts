@@ -77,7 +77,7 @@ const ignoring: TransportHandlers = {
   error: nothing,
 }
 
-const hello = { instance: '00112233445566ff', serial: 1, cluster: 'test', name: '127.0.0.1:1' }
+const hello = { instance: '00112233445566ff', serial: 1, cluster: 'test', name: '127.0.0.1:1', compress: false }
 
 t.test('accepts peers with any address that the system reports', async (t) => {
   const host = 'fe80::1%br-4f2a.100 é'
@@ -899,7 +899,7 @@ t.test('a transport knows an address whose dial has reached itself', async (t) =
 })
 
 t.test('a part of a frame counts as progress, and a whole small frame does not', async (t) => {
-  const [a, b] = [await openTransport(t), await openTransport(t)]
+  const [a, b] = [await openTransport(t, { compress: false }), await openTransport(t)]
   for (const [frames, bytes, progress] of [
     [1, 10, 'none'],
     [2, 200_000, 'receiving'],
