@@ -3,7 +3,7 @@ import { pathToFileURL } from 'node:url'
 import t from 'tap'
 import * as present from '../../lib/index.js'
 import { fileMs } from '../fixtures/limits.js'
-import { besideReleases, releasedPackage } from '../fixtures/release.js'
+import { besideReleases, firstRelease, releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { savedBytes } from '../http/fixtures/saved-bytes.js'
 import { logText } from '../net/fixtures/compressible.js'
@@ -12,7 +12,8 @@ t.setTimeout(fileMs)
 
 const text = logText(1 << 20)
 
-for (const release of besideReleases) {
+// The first release is the only one that rejects a hello with additional bytes.
+for (const release of new Set([firstRelease, ...besideReleases])) {
   t.test(`peers compress between themselves, but not with ${release.version}`, async (t) => {
     const entry = pathToFileURL(join(await releasedPackage(release.commit), 'dist/lib/index.js'))
     const earlier = (await import(entry.href)) as typeof present

@@ -178,11 +178,11 @@ function socketIO(): (bytes: Uint8Array) => void {
   }
 }
 
-/** A hello for each value of `compress`, and one from a release that doesn't send that byte. */
+/** A hello for each value of `compress`, and one that has it as a trailing byte. */
 function helloFrames(): Uint8Array[] {
   const hello = { instance: '00112233445566ff', serial: 7, cluster: 'test', name: '127.0.0.1:9000' }
   const frameOf = (compress?: boolean): Uint8Array => encodeHello({ ...hello, compress }).subarray(preamble.length + 4)
-  return [frameOf(), frameOf(true), frameOf(false), frameOf().subarray(0, -1)]
+  return [frameOf(), frameOf(true), frameOf(false), Uint8Array.of(...frameOf(), 2)]
 }
 
 function readHello(bytes: Uint8Array): void {

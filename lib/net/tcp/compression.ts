@@ -4,7 +4,7 @@
  *     u16 length, `length` bytes of Brotli, padding
  *
  * No state is kept between chunks, so a connection needs no extra memory, and compressed and plain chunks can
- * alternate. Brotli at quality 1 matches deflate's ratio in half the time, and skips incompressible data quickly.
+ * alternate. Brotli at quality 1 matches deflate's ratio in about half the time.
  */
 import type { RejectionReason } from '../../common/pure/rejection-cause.js'
 import { codeOf } from '../../common/thrown.js'

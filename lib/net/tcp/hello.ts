@@ -9,17 +9,22 @@ const protocolVersion = versions.hello[1]
 /** Largest hello accepted, in bytes. */
 export const helloBytesMax = 2_048
 
+/** Serials wrap around at this value. */
+export const serialLimit = 2 ** 30
+
 /**
  * The first frame in each direction of a connection.
  *
- *     u8 version, 8 bytes instance, u32 serial, u16 length and cluster, u16 length and name, u8 compress
+ *     u8 version, 8 bytes instance, compress (2 bits) | serial (30 bits), u16 length and cluster, u16 length and name
  *
- * Later releases may append fields, and receivers ignore those they don't know. Up to 1.8.0, it ended with the name.
+ * Nothing can be appended while 1.0.0 is supported, because that release rejects a longer hello. `compress` therefore
+ * uses the top bits of the serial, which earlier releases count up from 0 and compare only within one instance.
+ * Receivers also accept it as a byte after the name, and ignore any bytes after that.
  */
 export interface Hello {
   /** Identifies the sender's open sockets: random, 16 hexadecimal digits. */
   readonly instance: string
-  /** Increases with every hello of the instance; 32 bits. */
+  /** Increases with every hello of the instance, modulo `serialLimit`. */
   readonly serial: number
   readonly cluster: string
   /** The address that other peers dial. */
@@ -28,24 +33,24 @@ export interface Hello {
   readonly compress?: boolean | undefined
 }
 
-/** The values of `compress`, indexed by their byte. A missing or unknown byte is treated as `false`. */
-const compressValues = [false, undefined, true]
+/** The values of `compress`, indexed by its two bits. Earlier releases would need 2³¹ hellos to reach the last two. */
+const compressByBits = [false, false, undefined, true]
+const compressByByte = [false, undefined, true]
 
 /** Encodes the first bytes of a connection: the preamble, and the hello as a frame. */
 export function encodeHello(hello: Hello): Uint8Array {
   const cluster = Buffer.from(hello.cluster)
   const name = Buffer.from(hello.name)
-  const bytes = Buffer.alloc(preamble.length + headerBytes + 18 + cluster.length + name.length)
+  const bytes = Buffer.alloc(preamble.length + headerBytes + 17 + cluster.length + name.length)
   bytes.set(preamble)
   let at = bytes.writeUInt32BE(bytes.length - preamble.length - headerBytes, preamble.length)
   at = bytes.writeUInt8(protocolVersion, at)
   at += bytes.write(hello.instance, at, 'hex')
-  at = bytes.writeUInt32BE(hello.serial, at)
+  at = bytes.writeUInt32BE(compressByBits.indexOf(hello.compress) * serialLimit + hello.serial, at)
   at = bytes.writeUInt16BE(cluster.length, at)
   at += cluster.copy(bytes, at)
   at = bytes.writeUInt16BE(name.length, at)
-  at += name.copy(bytes, at)
-  bytes.writeUInt8(compressValues.indexOf(hello.compress), at)
+  name.copy(bytes, at)
   return bytes
 }
 
@@ -62,13 +67,14 @@ export function decodeHello(frame: Uint8Array): Hello | RejectionReason {
     const name = utf8.decode(bytes.subarray(nameAt + 2, end))
     const address = parseAddress(name, 1)
     if (formatAddress(address.host, address.port) !== name) return { ...malformed, reason: 'malformed name in hello' }
-    const compress = bytes[end] ?? 0
+    const word = bytes.readUInt32BE(9)
+    const byte = bytes[end]
     return {
       instance: bytes.toString('hex', 1, 9),
-      serial: bytes.readUInt32BE(9),
+      serial: word % serialLimit,
       cluster: utf8.decode(bytes.subarray(15, nameAt)),
       name,
-      compress: compress < compressValues.length && compressValues[compress],
+      compress: byte === undefined ? compressByBits[word >>> 30] : byte < compressByByte.length && compressByByte[byte],
     }
   } catch {
     return malformed

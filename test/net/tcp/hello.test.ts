@@ -6,7 +6,7 @@ import { holds } from '../../fixtures/holds.js'
 
 const hello = {
   instance: '0123456789abcdef',
-  serial: 0xfeed_beef,
+  serial: 0x3eed_beef,
   cluster: 'Größe 1',
   name: '[::1]:9000',
   compress: true,
@@ -19,29 +19,41 @@ t.test('a hello is decoded after the preamble and its length', async (t) => {
   t.ok(bytes.subarray(0, 8).equals(preamble))
   t.equal(bytes.readUInt32BE(8), bytes.length - 12)
   t.strictSame(decodeHello(frameOf(bytes)), hello)
-  t.equal(bytes.length, 8 + 4 + 18 + 9 + 10)
+  t.equal(bytes.length, 8 + 4 + 17 + 9 + 10)
 })
 
 t.test('a truncated hello is refused, and additional fields are ignored', async (t) => {
   const frame = frameOf(encodeHello(hello))
-  for (let length = 0; length < frame.length - 1; length++) {
+  for (let length = 0; length < frame.length; length++) {
     t.ok('cause' in decodeHello(frame.subarray(0, length)), `${length} bytes`)
   }
-  t.strictSame(decodeHello(Buffer.concat([frame, Buffer.from('x')])), hello)
+  t.strictSame(decodeHello(Buffer.concat([frame, Buffer.from('\x02x')])), hello)
 })
 
-t.test('the last byte carries the compress option', async (t) => {
-  for (const [byte, compress] of [false, undefined, true].entries()) {
-    const frame = frameOf(encodeHello({ ...hello, compress }))
-    t.equal(frame.at(-1), byte)
+t.test('the top bits of the serial carry the compress option, so the hello ends with the name', async (t) => {
+  for (const [compress, word] of [
+    [false, 0x3eed_beef],
+    [undefined, 0xbeed_beef],
+    [true, 0xfeed_beef],
+  ] as const) {
+    const frame = Buffer.from(frameOf(encodeHello({ ...hello, compress })))
+    t.equal(frame.readUInt32BE(9), word)
+    t.ok(frame.toString().endsWith(hello.name))
     t.strictSame(decodeHello(frame), { ...hello, compress })
   }
 })
 
-t.test('a missing or unknown compress byte disables compression', async (t) => {
-  const upToName = frameOf(encodeHello(hello)).subarray(0, -1)
-  for (const rest of [[], [3], [255]]) {
-    t.strictSame(decodeHello(Uint8Array.of(...upToName, ...rest)), { ...hello, compress: false })
+t.test("an earlier release's serial doesn't enable compression", async (t) => {
+  const frame = Buffer.from(frameOf(encodeHello(hello)))
+  for (const serial of [1, 2 ** 30, 2 ** 31 - 1]) {
+    frame.writeUInt32BE(serial, 9)
+    t.match(decodeHello(frame), { compress: false })
+  }
+})
+
+t.test('a byte after the name overrides the compress option, and an unknown value disables it', async (t) => {
+  for (const [byte, compress] of [false, undefined, true, false].entries()) {
+    t.strictSame(decodeHello(Uint8Array.of(...frameOf(encodeHello(hello)), byte)), { ...hello, compress })
   }
 })
 
