@@ -1,5 +1,6 @@
-import { spy } from 'sinon'
+import { spy, stub } from 'sinon'
 import t, { type Test } from 'tap'
+import { StallWatch } from '../../lib/common/time/stall-watch.js'
 import { kindName } from '../../lib/gossip/wire/message.js'
 import { Telepathine, type TelepathineOptions } from '../../lib/index.js'
 import { SocketTransport } from '../../lib/net/sockets.js'
@@ -60,6 +61,19 @@ for (const [name, sourceOptions, joinerOptions] of [
     for (const peer of await sync(t, sourceOptions, joinerOptions)) t.strictSame(await savedBytes(peer), nothing)
   })
 }
+
+t.test("a map's listeners get no more entries at once than without compression", async (t) => {
+  // After a stall, which a loaded machine can cause, a peer reads all waiting input at once.
+  const recovery = stub(StallWatch.prototype, 'recovery').returns(undefined)
+  t.teardown(() => recovery.restore())
+  const source = await create(t, [], {}).start().joined()
+  for (let i = 0; i < 3_000; i++) source.map('logs').set(`${i}`, 'x'.repeat(1_000))
+  const map = create(t, [source.name], { compress: true }).start().map('logs')
+  let [heard, maxBatch] = [0, 0]
+  map.on('change', () => (maxBatch = Math.max(maxBatch, map.size - heard++)))
+  await until(() => heard === 3_000)
+  t.ok(maxBatch <= 66, `${maxBatch} entries of 1,000 bytes are within one read of 64 KiB`)
+})
 
 t.test('broadcasts and calls stay uncompressed', async (t) => {
   const [a, b] = await sync(t, { compress: true, udp: false }, { compress: true, udp: false })

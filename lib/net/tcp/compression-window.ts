@@ -1,15 +1,18 @@
-/** Each acknowledgment stands for this many saved bytes. */
-export const bytesPerAck = 256 << 10
-
-/** The sender waits while this many saved bytes are unacknowledged. */
-export const maxUnackedBytes = 2 << 20
+/** Each acknowledgment stands for this many decompressed bytes. */
+export const bytesPerAck = 128 << 10
 
 /**
- * Flow control for the bytes that compression saves on one connection.
+ * The sender waits while this many are unacknowledged. It matches Linux's default limit for a send buffer: less would
+ * reduce throughput on high-latency links, and more would delay calls to a slow reader.
+ */
+export const maxUnackedBytes = 4 << 20
+
+/**
+ * Flow control for the compressed chunks of one connection, measured by their decompressed size.
  *
  * Pushes and large table repairs are paced only by the socket buffers, which hold up to eight times as much data when
  * it is compressed. A slow reader would need that much longer to reach the next call or heartbeat, and could declare
- * the sender dead. With this window, compression adds a fixed amount at most.
+ * the sender dead.
  */
 export class CompressionWindow {
   #unackedSent = 0
@@ -20,8 +23,8 @@ export class CompressionWindow {
     return this.#unackedSent >= maxUnackedBytes
   }
 
-  sent(savedBytes: number): void {
-    this.#unackedSent += savedBytes
+  sent(bytes: number): void {
+    this.#unackedSent += bytes
   }
 
   /** Handles an acknowledgment, and returns whether the sender can now resume. */
@@ -32,8 +35,8 @@ export class CompressionWindow {
   }
 
   /** Records decoded input, and returns the number of acknowledgments to send for it. */
-  received(savedBytes: number): number {
-    const total = this.#unackedReceived + savedBytes
+  received(bytes: number): number {
+    const total = this.#unackedReceived + bytes
     this.#unackedReceived = total % bytesPerAck
     return Math.floor(total / bytesPerAck)
   }

@@ -16,10 +16,9 @@ import { codeOf } from '../../common/thrown.js'
 const minPlainBytes = 2 << 10
 
 /**
- * The sender pads a payload that would expand by more than this factor. It limits both the receiver's work per read and
- * the amount of data that socket buffers can hold ahead of a call or heartbeat.
+ * The sender pads a payload that would expand by more than this factor. It limits the receiver's work per read.
  */
-const maxExpansion = 8
+export const maxExpansion = 8
 
 /** A chunk is sent plain unless compression saves at least this fraction of it. */
 const minSaving = 1 / 8

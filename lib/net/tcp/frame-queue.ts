@@ -17,6 +17,8 @@ export interface Batch {
   readonly buffers: readonly Uint8Array[]
   /** The total size before compression. */
   readonly bytes: number
+  /** The part of `bytes` that was compressed. */
+  readonly compressedBytes: number
   /** How much smaller than `bytes` the buffers are. */
   readonly savedBytes: number
   /** The number of frames that the batch completes. */
@@ -105,9 +107,8 @@ export class FrameQueue {
     }
     if (chunks.length === 0) return undefined
     this.bytes -= bytes
-    if (!allowsCompression) return { buffers: encodeChunks(chunks), bytes, savedBytes: 0, frames }
-    const buffers = encodeChunks(chunks.map((chunk) => (chunk.mayCompress ? compressChunk(chunk) : chunk)))
-    return { buffers, bytes, savedBytes: buffers.reduce((saved, { length }) => saved - length, bytes), frames }
+    if (allowsCompression) return { ...encodeCompressed(chunks), bytes, frames }
+    return { buffers: encodeChunks(chunks), bytes, compressedBytes: 0, savedBytes: 0, frames }
   }
 
   /** Restarts a partly sent bulk frame from its beginning, for a new connection. */
@@ -166,6 +167,19 @@ export class FrameQueue {
     const more = cursor.sent < frame.bytes ? moreBit : 0
     return { header: bulkBit + more + length, parts, mayCompress: frame.mayCompress }
   }
+}
+
+function encodeCompressed(chunks: readonly QueuedChunk[]): Omit<Batch, 'bytes' | 'frames'> {
+  let compressedBytes = 0
+  let savedBytes = 0
+  const outgoing = chunks.map((chunk) => {
+    const compressed = chunk.mayCompress ? compressChunk(chunk) : undefined
+    if (compressed === undefined) return chunk
+    compressedBytes += chunkBytes(chunk)
+    savedBytes += chunkBytes(chunk) - chunkBytes(compressed)
+    return compressed
+  })
+  return { buffers: encodeChunks(outgoing), compressedBytes, savedBytes }
 }
 
 function wireBytes(frameBytes: number): number {

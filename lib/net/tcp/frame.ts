@@ -61,11 +61,11 @@ export function chunkBytes(chunk: FrameChunk): number {
   return chunk.header & lengthMask
 }
 
-/** Returns the chunk with a compressed payload, or unchanged if that would save too little. */
-export function compressChunk(chunk: FrameChunk): FrameChunk {
+/** Returns the chunk with a compressed payload, or undefined if that would save too little. */
+export function compressChunk(chunk: FrameChunk): FrameChunk | undefined {
   const bytes = chunkBytes(chunk)
   const payload = compress(chunk.parts, bytes)
-  if (payload === undefined) return chunk
+  if (payload === undefined) return undefined
   return { header: chunk.header - bytes + compressedBit + payload.length, parts: [payload] }
 }
 
@@ -113,7 +113,8 @@ export class FrameDecoder {
   allowsCompression = false
   /** Complete chunks decoded so far. */
   chunks = 0
-  /** The number of bytes that compression has saved on those chunks. */
+  /** The decompressed size of those that were compressed, and how much of it compression has saved. */
+  decompressedBytes = 0
   savedBytes = 0
   readonly #frame: (bytes: Uint8Array) => void
   readonly #end: (() => void) | undefined
@@ -232,6 +233,7 @@ export class FrameDecoder {
     const plain = decompress(payload, chunkBytesMax)
     if ('cause' in plain) return plain
     this.#header -= compressedBit
+    this.decompressedBytes += plain.length
     this.savedBytes += plain.length - payload.length
     return this.#refusal(plain.length) ?? this.#take(plain)
   }

@@ -5,6 +5,15 @@ export interface Pausable {
   unshift(bytes: Buffer): void
 }
 
+/** Processes some of a connection's bytes, and returns how many bytes decompression added to them. */
+export type ReadHandler = (bytes: Buffer) => number
+
+interface Turn {
+  readonly beganAt: number
+  readonly allowedMs: number
+  spentMs: number
+}
+
 /** A smaller read has emptied the system's buffer, so it needs no limit. TLS delivers up to 16 KiB at a time. */
 export const largeReadBytes = 8 << 10
 
@@ -31,29 +40,50 @@ export class InputLimit {
   /** The time of other work in the previous turn, if input had to wait in it. */
   #otherWorkMs = 0
   /** Undefined before the first read of a turn. */
-  #turn: { readonly beganAt: number; readonly allowedMs: number; spentMs: number } | undefined
+  #turn: Turn | undefined
 
   constructor(turnMs: number, now: () => number) {
     this.#turnMs = turnMs
     this.#now = now
   }
 
-  /** Handles a read. If the time of this turn is then used up, the rest waits for the next one. */
-  run(socket: Pausable, bytes: Buffer, handle: (bytes: Buffer) => void): void {
+  /**
+   * Handles a read. If the time of this turn is then used up, the rest waits for the next one.
+   *
+   * @param expansion the factor by which decompression can enlarge the bytes. Pieces are measured after decompression.
+   */
+  run(socket: Pausable, bytes: Buffer, handle: ReadHandler, expansion = 1): void {
     const turn = (this.#turn ??= this.#beginTurn(0))
     let at = 0
+    let savedBytes = 0
     do {
       const before = this.#now()
-      handle(bytes.subarray(at, (at += pieceBytes)))
+      for (const end = at + pieceBytes; at < bytes.length && at + savedBytes < end;) {
+        savedBytes += handle(bytes.subarray(at, (at += pieceBytes / expansion)))
+      }
       turn.spentMs += this.#now() - before
-    } while (at < bytes.length && turn.spentMs < turn.allowedMs)
-    if (turn.spentMs < turn.allowedMs) return
-    this.#paused.add(socket)
+    } while (at < bytes.length && savedBytes === 0 && turn.spentMs < turn.allowedMs)
+    if (savedBytes === 0 && turn.spentMs < turn.allowedMs) return
     socket.pause()
     if (at < bytes.length) socket.unshift(bytes.subarray(at))
+    if (savedBytes === 0) this.#paused.add(socket)
+    else this.#resumeAfterListeners(socket, turn)
   }
 
-  #beginTurn(otherWorkMs: number) {
+  /**
+   * Map listeners run in a microtask after the read, and a whole compressed read would give them up to eight times as
+   * many entries at once. So they run after each decompressed piece, and their time is counted as input.
+   */
+  #resumeAfterListeners(socket: Pausable, turn: Turn): void {
+    const before = this.#now()
+    void Promise.resolve().then(() => {
+      turn.spentMs += this.#now() - before
+      if (turn.spentMs < turn.allowedMs) socket.resume()
+      else this.#paused.add(socket)
+    })
+  }
+
+  #beginTurn(otherWorkMs: number): Turn {
     const allowedMs = Math.max(this.#turnMs, otherWorkMs * busyShare)
     const turn = { beganAt: this.#now(), allowedMs, spentMs: 0 }
     setImmediate(() => {

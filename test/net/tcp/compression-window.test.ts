@@ -4,15 +4,14 @@ import t, { type Test } from 'tap'
 import type { SocketLimits } from '../../../lib/net/limits.js'
 import { SocketTransport } from '../../../lib/net/sockets.js'
 import { bytesPerAck, CompressionWindow, maxUnackedBytes } from '../../../lib/net/tcp/compression-window.js'
-import { chunkBytesMax, encodeAcks, FrameDecoder } from '../../../lib/net/tcp/frame.js'
+import { encodeAcks, FrameDecoder } from '../../../lib/net/tcp/frame.js'
 import { encodeHello } from '../../../lib/net/tcp/hello.js'
 import { preamble } from '../../../lib/net/tcp/sniff.js'
 import { until } from '../../fixtures/until.js'
 import { RecordingTransport } from '../fixtures/recording-transport.js'
 
-/** Each chunk of this frame saves `savedPerChunk`, and the whole frame saves five windows. */
-const frame = Buffer.alloc(12 << 20)
-const savedPerChunk = (chunkBytesMax * 7) / 8
+/** Compression saves seven eighths of this frame. */
+const frame = Buffer.alloc(3 * maxUnackedBytes)
 
 async function open(t: Test, limits: Partial<SocketLimits> = {}): Promise<RecordingTransport<SocketTransport>> {
   const recording = await new RecordingTransport(new SocketTransport(limits)).open({ compress: true })
@@ -69,14 +68,13 @@ t.test('a sender waits for acknowledgments, and reports it if none arrives', asy
   const reader = await connectReader(t, sender.port, '00000000000000aa', true)
   sender.transport.sendFrame(reader.name, [frame], true)
   for (const limit of [maxUnackedBytes, maxUnackedBytes + bytesPerAck]) {
-    await until(() => reader.decoder.savedBytes >= limit)
+    await until(() => reader.decoder.decompressedBytes >= limit)
     // An empty frame responds to everything sent so far, so only the full window is left to report.
-    sender.events.length = 0
     reader.socket.write(Buffer.alloc(4))
     await sender.until('frame')
     sender.events.length = 0
     await sender.until('unanswered')
-    t.equal(sender.transport.traffic.savedBytesOut, Math.ceil(limit / savedPerChunk) * savedPerChunk)
+    t.equal(sender.transport.traffic.savedBytesOut, (limit * 7) / 8)
     reader.socket.write(encodeAcks(1))
   }
 })
@@ -104,7 +102,7 @@ t.test('a peer that takes over in the middle of a compressed frame receives all 
   const sender = await open(t)
   const first = await connectReader(t, sender.port, '00000000000000aa', true)
   sender.transport.sendFrame(first.name, [frame], true)
-  await until(() => first.decoder.savedBytes >= maxUnackedBytes)
+  await until(() => first.decoder.decompressedBytes >= maxUnackedBytes)
   const second = await connectReader(t, sender.port, '00000000000000bb', false)
   await until(() => second.frames.length > 0 || second.errors.length > 0)
   t.strictSame(second.errors, [])

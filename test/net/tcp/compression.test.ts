@@ -117,7 +117,7 @@ t.test('a frame is compressed only if both the frame and the connection allow it
 t.test('the backlog counts plain bytes', async (t) => {
   const queue = queueOf(Buffer.alloc(8_000))
   t.equal(queue.bytes, 8_004)
-  t.match(queue.take(true), { bytes: 8_004, savedBytes: 7_000 })
+  t.match(queue.take(true), { bytes: 8_004, compressedBytes: 8_000, savedBytes: 7_000 })
   t.equal(queue.bytes, 0)
 })
 

@@ -23,7 +23,7 @@ function limited() {
   const limit = new InputLimit(5, () => time.now)
   const readUntilPaused = (socket: FakeSocket): number => {
     const before = time.now
-    while (!socket.isPaused) limit.run(socket, Buffer.alloc(1), () => void time.now++)
+    while (!socket.isPaused) limit.run(socket, Buffer.alloc(1), () => (time.now++, 0))
     return time.now - before
   }
   return { time, readUntilPaused }
@@ -53,18 +53,48 @@ t.test('input gets more time while other work makes the turns long', async (t) =
 t.test('a read that outlasts the time returns its rest to the socket', async (t) => {
   let now = 0
   const [socket, bytes, handled] = [new FakeSocket(), randomBytes(64 << 10), [] as Buffer[]]
-  new InputLimit(5, () => now).run(socket, bytes, (piece) => void (now = 3 * handled.push(piece)))
+  new InputLimit(5, () => now).run(socket, bytes, (piece) => ((now = 3 * handled.push(piece)), 0))
   t.same([handled.length, Buffer.concat([...handled, ...socket.returned]).equals(bytes)], [2, true])
 })
 
 t.test('after a read that took far too long, timers run before the rest is read', async (t) => {
   let now = 0
   const socket = new FakeSocket()
-  new InputLimit(5, () => now).run(socket, Buffer.alloc(64 << 10), () => void (now += 25))
+  new InputLimit(5, () => now).run(socket, Buffer.alloc(64 << 10), () => ((now += 25), 0))
   await nextTurn()
   t.ok(socket.isPaused, 'at the end of that turn')
   await nextTurn()
   t.notOk(socket.isPaused, 'at the end of the next')
+})
+
+t.test('a compressed read pauses after each decompressed piece, and its listeners use up the time', async (t) => {
+  let now = 0
+  const [limit, socket] = [new InputLimit(5, () => now), new FakeSocket()]
+  function expand(piece: Buffer): number {
+    void Promise.resolve().then(() => (now += 3))
+    return 7 * piece.length
+  }
+  const pauses: boolean[] = []
+  for (let i = 0; i < 2; i++) {
+    limit.run(socket, Buffer.alloc(64 << 10), expand, 8)
+    pauses.push(socket.isPaused)
+    await Promise.resolve()
+    pauses.push(socket.isPaused)
+  }
+  t.same(pauses, [true, false, true, true])
+  t.same(
+    socket.returned.map(({ length }) => length),
+    [62 << 10, 62 << 10],
+  )
+  await nextTurn()
+  t.notOk(socket.isPaused)
+})
+
+t.test('uncompressed input on a compressed connection still gets a whole piece when the time is used up', async (t) => {
+  let now = 0
+  const socket = new FakeSocket()
+  new InputLimit(5, () => now).run(socket, Buffer.alloc(64 << 10), () => ((now += 10), 0), 8)
+  t.equal(socket.returned[0]?.length, 48 << 10)
 })
 
 const texts = Array.from({ length: 1_000 }, (_, i) => `${i}`.padEnd(100))
