@@ -35,7 +35,7 @@ const args = readArguments(Object.keys(parts))
 const chosen = Object.entries(parts).filter(([part]) => args.runs(part))
 if (chosen.some(([, { compare }]) => compare === compareOnLink)) await startNetwork()
 
-/** Lets the source finish the background work from its writes, which would otherwise count as its CPU time. */
+/** Lets the source finish the background work from its writes, which would otherwise inflate its CPU time. */
 const settleMs = args.quick ? 100 : 1_000
 const loopback = ['127.0.0.1', '127.0.0.1'] as const
 

@@ -62,8 +62,8 @@ for (const [name, sourceOptions, joinerOptions] of [
   })
 }
 
-t.test("a map's listeners get no more entries at once than without compression", async (t) => {
-  // After a stall, which a loaded machine can cause, a peer reads all waiting input at once.
+t.test("a map's listeners get no larger batches than without compression", async (t) => {
+  // After a stall, which a loaded machine can cause, a peer reads all waiting input without pausing.
   const recovery = stub(StallWatch.prototype, 'recovery').returns(undefined)
   t.teardown(() => recovery.restore())
   const source = await create(t, [], {}).start().joined()

@@ -15,9 +15,7 @@ import { codeOf } from '../../common/thrown.js'
  */
 const minPlainBytes = 2 << 10
 
-/**
- * The sender pads a payload that would expand by more than this factor. It limits the receiver's work per read.
- */
+/** The sender pads a payload that would expand by more than this factor, which limits the receiver's work per read. */
 export const maxExpansion = 8
 
 /** A chunk is sent plain unless compression saves at least this fraction of it. */

@@ -72,7 +72,7 @@ export class InputLimit {
 
   /**
    * Map listeners run in a microtask after the read, and a whole compressed read would give them up to eight times as
-   * many entries at once. So they run after each decompressed piece, and their time is counted as input.
+   * many entries in one batch. They therefore run after each decompressed piece, and use up the time for input.
    */
   #resumeAfterListeners(socket: Pausable, turn: Turn): void {
     const before = this.#now()
