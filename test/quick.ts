@@ -17,7 +17,10 @@ const { values, positionals } = parseArgs({
   allowPositionals: true,
   options: { long: { type: 'boolean', default: false } },
 })
-const candidates = values.long ? quickFiles().filter(hasLongCases) : quickFiles()
+// The runner lists its selection in the environment, because tap names fixture directories after the arguments.
+const selected = process.env['TELEPATHINE_TEST_FILES']?.split('\n') ?? quickFiles()
+delete process.env['TELEPATHINE_TEST_FILES']
+const candidates = values.long ? selected.filter(hasLongCases) : selected
 const files = (positionals.length > 0 ? positionals : ['nothing']).flatMap((folder) => {
   const found = candidates.filter((file) => folderOf(file) === folder)
   if (found.length === 0) throw new Error(`an argument must be a folder of test/ that has such tests, got ${folder}`)

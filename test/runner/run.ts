@@ -1,8 +1,9 @@
 /**
  * Runs suites and test files side by side. Ends with the ten slowest files, the names of the failures, and the counts.
  *
- *     node --import tsx test/runner/run.ts [--jobs 3] [--complete] [--compress] <suite or file>…
+ *     node --import tsx test/runner/run.ts [--jobs 3] [--complete] [--compress] <argument>…
  *
+ * An argument is a suite, a test file, a directory, a source file, or part of a test's path; see `selection.ts`.
  * The suite `cases` has the long cases in files of quick tests; `long` includes it.
  * The suite `web` repeats the quick tests and long cases of the store adapters.
  * The suite `compression` repeats the tests that use real sockets. It is meant for `--compress`, which forces
@@ -11,7 +12,7 @@
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { createWriteStream, existsSync, mkdirSync } from 'node:fs'
+import { createWriteStream, mkdirSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -22,6 +23,7 @@ import { transpiled } from '../fixtures/script.js'
 import { Progress } from './progress.js'
 import { Report } from './report.js'
 import { forceCompression, readSavings } from './savings.js'
+import { selectTests } from './selection.js'
 import {
   crowds,
   filesOf,
@@ -40,7 +42,7 @@ import { transpileAll } from './transpile/cache.mjs'
 interface Job {
   readonly name: string
   readonly args: readonly string[]
-  readonly files: number
+  readonly files: readonly string[]
 }
 
 /** Quick tests end before inlining pays for its compilation, and the other jobs leave no core to the collector. */
@@ -53,31 +55,28 @@ const briefRuns = [
 ]
 /** The failures of a process that are printed with their diagnostics. */
 const detailedFailures = 10
+/** The maximum number of omitted long test files to list. */
+const maxListedFiles = 10
 const logs = '.tap/logs'
 
-const { values: options, positionals } = parseArgs({
-  allowPositionals: true,
-  options: {
-    jobs: { type: 'string' },
-    complete: { type: 'boolean', default: false },
-    compress: { type: 'boolean', default: false },
-  },
-})
+const { values: options, positionals } = readArguments()
 const names = positionals.length > 0 ? positionals : ['quick']
 // Half of the quick processes mostly wait. Long tests start processes of their own. `freePorts` has twelve ranges.
 const perCore = names.join() === 'quick' ? 2 : 1
 const slots = Number(options.jobs ?? Math.min(availableParallelism() * perCore, 8))
-if (!Number.isInteger(slots) || slots < 1) throw new Error(`--jobs must be a positive integer, got ${options.jobs}`)
+if (!Number.isInteger(slots) || slots < 1) exitWithUsageError(`--jobs must be a positive integer, got ${options.jobs}`)
 
+// npm runs scripts in the project root, and records where it was called.
+const callerDir = process.env['INIT_CWD'] ?? process.cwd()
 process.chdir(top)
 mkdirSync(logs, { recursive: true })
 if (options.compress) forceCompression(join(top, logs, 'savings.txt'))
-const waiting = names.flatMap((name) => jobsOf(name))
+const waiting = jobsForArguments()
 const reports: Report[] = []
 const progress = new Progress(
   process.stdout,
   reports,
-  waiting.reduce((sum, { files }) => sum + files, 0),
+  waiting.reduce((sum, { files }) => sum + files.length, 0),
 )
 const running: (Job | undefined)[] = []
 await transpileAll(['lib', 'simulation', 'test'].flatMap(sourcesIn).map((file) => pathToFileURL(file).href))
@@ -89,6 +88,52 @@ await Promise.all(
 progress.end()
 process.exitCode = summarize() ? 0 : 1
 
+function readArguments() {
+  try {
+    return parseArgs({
+      allowPositionals: true,
+      options: {
+        jobs: { type: 'string' },
+        complete: { type: 'boolean', default: false },
+        compress: { type: 'boolean', default: false },
+      },
+    })
+  } catch (error) {
+    return exitWithUsageError((error as Error).message)
+  }
+}
+
+function exitWithUsageError(message: string): never {
+  console.error(message)
+  process.exit(2)
+}
+
+/** Returns the jobs for the suites among the arguments, followed by those for the files that the others select. */
+function jobsForArguments(): Job[] {
+  const suiteJobs = names.map((name) => jobsOf(name))
+  const selections = names
+    .filter((_, i) => suiteJobs[i]!.length === 0)
+    .map(
+      (name) =>
+        selectTests(name, callerDir) ??
+        exitWithUsageError(
+          `No test matches ${JSON.stringify(name)}. Pass a test file, a directory, a source file, part of a test's ` +
+            'path, or a suite from test/runner/suites.ts.',
+        ),
+    )
+  const separate = new Set(selections.flatMap((selection) => selection.separate))
+  const remaining = (kind: 'shared' | 'omitted'): string[] =>
+    [...new Set(selections.flatMap((selection) => selection[kind]))].filter((file) => !separate.has(file))
+  const omitted = remaining('omitted')
+  if (omitted.length > 0) {
+    const more = omitted.length > maxListedFiles ? [`and ${omitted.length - maxListedFiles} more`] : []
+    const list = [...omitted.slice(0, maxListedFiles), ...more].join('\n  ')
+    console.log(`These long tests also match, but only run if you name them:\n  ${list}\n`)
+  }
+  const shared = sharedJobs('selected', remaining('shared'), ...briefRuns, 'test/quick.ts')
+  return [...suiteJobs.flat(), ...shared, ...[...separate].map(fileJob)]
+}
+
 /** Takes the first job that can begin. If only crowds are left, the slot that runs one gets them all. */
 function next(slot: number): Job | undefined {
   const isCrowd = (job?: Job): boolean => job !== undefined && crowds.includes(job.name)
@@ -97,14 +142,17 @@ function next(slot: number): Job | undefined {
   return (running[slot] = at < 0 ? undefined : waiting.splice(at, 1)[0])
 }
 
+/** Returns the jobs of a suite, or none if there is no such suite. */
 function jobsOf(name: string, quick = quickFiles()): Job[] {
   if (name === 'web') return webJobs()
   if (name === 'quick') return sharedJobs(name, quick, ...briefRuns, 'test/quick.ts')
   if (name === 'cases') return sharedJobs(name, quick.filter(hasLongCases), 'test/quick.ts', '--long')
-  const files = name.endsWith('.ts') && existsSync(name) ? [name] : filesOf(name)
-  if (files.length === 0) throw new Error(`an argument must be a suite or a test file, got ${name}`)
-  const jobs = files.map((file) => ({ name: file, args: [file], files: 1 }))
+  const jobs = filesOf(name).map(fileJob)
   return name === 'long' ? [...jobsOf('cases'), ...jobs] : jobs
+}
+
+function fileJob(file: string): Job {
+  return { name: file, args: [file], files: [file] }
 }
 
 function webJobs(): Job[] {
@@ -113,14 +161,14 @@ function webJobs(): Job[] {
 }
 
 function sharedJobs(suite: string, files: readonly string[], ...command: string[]): Job[] {
-  return groupsOf(files).map(([group, folders]) => ({
+  return groupsOf(files).map(([group, dirs]) => ({
     name: `${suite}/${group}`,
-    args: [...command, ...folders],
-    files: files.filter((file) => folders.includes(folderOf(file))).length,
+    args: [...command, ...dirs],
+    files: files.filter((file) => dirs.includes(folderOf(file))),
   }))
 }
 
-async function run({ name, args }: Job, slot: number): Promise<void> {
+async function run({ name, args, files }: Job, slot: number): Promise<void> {
   const beganMs = performance.now()
   const report = new Report(name, beganMs)
   reports.push(report)
@@ -129,7 +177,8 @@ async function run({ name, args }: Job, slot: number): Promise<void> {
   // The job id selects a range of ports. The process id makes it unlikely that two runners share one.
   // receivers of files would keep their journals in the home folder
   const own = { TAP_JOB_ID: String(process.pid + slot), XDG_STATE_HOME: join(top, '.tap/state') }
-  const env = { TAP_TIMEOUT: String(fileMs / 1_000), ...process.env, ...testEnv, ...own }
+  const selection = { TELEPATHINE_TEST_FILES: files.join('\n') }
+  const env = { TAP_TIMEOUT: String(fileMs / 1_000), ...process.env, ...testEnv, ...own, ...selection }
   const child = spawn(process.execPath, [...transpiled, ...args], { env, stdio: ['ignore', 'pipe', 'pipe'] })
   let stderr = ''
   let hang: string | undefined

@@ -119,7 +119,7 @@ export function testFiles(): string[] {
   return [...allTests]
 }
 
-function isLong(file: string): boolean {
+export function isLong(file: string): boolean {
   return /\.(long|deep)\.test\.ts$/.test(file)
 }
 
@@ -156,6 +156,7 @@ export function filesOf(suite: string): string[] {
   if (suite === 'compression') return socketFiles()
   if (suite.startsWith('releases-')) return testFiles().filter((file) => releaseSuiteOf(file) === suite)
   const files = testFiles().filter((file) => suiteOf(file) === suite)
+  if (files.length === 0) return []
   const first = (deepSuites[suite] ?? []).flatMap((start) => files.filter((file) => file.startsWith(start)))
   return [...new Set([...first, ...files])]
 }

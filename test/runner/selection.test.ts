@@ -1,0 +1,89 @@
+import { spawnSync } from 'node:child_process'
+import { join } from 'node:path'
+import t from 'tap'
+import { transpiled } from '../fixtures/script.js'
+import { selectTests } from './selection.js'
+import { isLong, quickFiles, sourcesIn, top } from './suites.js'
+
+const quickTestsIn = (dir: string): string[] => quickFiles().filter((file) => file.startsWith(`${dir}/`))
+
+t.test('a test file runs in its own process, however its path is written', async (t) => {
+  const file = 'test/gossip/membership/ring.test.ts'
+  const expected = { separate: [file], shared: [], omitted: [] }
+  for (const path of [file, `./${file}`, join(top, file), file.replaceAll('/', '\\')]) {
+    t.strictSame(selectTests(path), expected, path)
+  }
+  t.strictSame(selectTests('membership/ring.test.ts', join(top, 'test/gossip')), expected, 'relative to the caller')
+})
+
+t.test('a test or source directory selects the quick tests in it', async (t) => {
+  const expected = quickTestsIn('test/gossip/bulk')
+  t.ok(expected.length > 1)
+  for (const path of ['test/gossip/bulk', 'test/gossip/bulk/', 'lib/gossip/bulk']) {
+    t.strictSame(selectTests(path)?.shared, expected, path)
+  }
+  t.strictSame(selectTests('simulation/checks')?.shared, quickTestsIn('test/simulation/checks'))
+  t.strictSame(selectTests('test')?.shared, quickFiles())
+})
+
+t.test('part of a name selects the tests whose path contains it', async (t) => {
+  for (const part of ['repair-mode', 'Repair-Mode', 'repair-mode.ts', 'repair-mode.test.ts']) {
+    t.match(selectTests(part), { shared: { length: 1, 0: /\/repair-mode\.test\.ts$/ } }, part)
+  }
+})
+
+t.test('long test files only run if no quick test matches', async (t) => {
+  const both = selectTests('test/peer')!
+  t.ok(both.omitted.length > 0 && both.omitted.every(isLong))
+  t.strictSame([...both.separate, ...both.shared.filter(isLong)], [])
+  t.strictSame(selectTests('cluster/hostile.long'), {
+    separate: ['test/cluster/hostile.long.test.ts'],
+    shared: [],
+    omitted: [],
+  })
+})
+
+t.test('a source file selects its own test and the tests that import it', async (t) => {
+  const files = selectTests('lib/gossip/membership/ring.ts')!.shared
+  t.ok(files.includes('test/gossip/membership/ring.test.ts'))
+  t.notOk(files.includes('test/gossip/membership/phi.test.ts'), 'but not its neighbors')
+  t.strictSame(selectTests('lib/gossip/membership/ring.js')?.shared, files, 'also as an import specifier')
+  t.ok(selectTests('test/runner/report.ts')!.shared.includes('test/runner/progress.test.ts'))
+})
+
+t.test('a source file without a test of its own selects the tests of its directory', async (t) => {
+  const files = selectTests('lib/net/tcp/tcp.ts')!.shared
+  t.strictSame(
+    quickTestsIn('test/net/tcp').filter((file) => !files.includes(file)),
+    [],
+  )
+})
+
+t.test('every source file of the library selects a test', async (t) => {
+  t.strictSame(
+    sourcesIn('lib').filter((file) => selectTests(file) === undefined),
+    [],
+  )
+})
+
+t.test('an argument that matches no test selects nothing', async (t) => {
+  for (const argument of ['no-such-test', 'lib/no-such-file.ts', 'README.md', 'package.json/x', '..', '', ' ', '(*']) {
+    t.equal(selectTests(argument), undefined, JSON.stringify(argument))
+  }
+})
+
+t.test('the runner explains a bad argument without a stack trace, and runs nothing', async (t) => {
+  for (const [args, message] of [
+    [['repair-mode', 'no-such-test'], /^No test matches "no-such-test"\. Pass a test file, a directory, /],
+    [['constructor'], /^No test matches "constructor"/],
+    [['--jobs', '0'], /^--jobs must be a positive integer, got 0\n$/],
+    [['--nope'], /^Unknown option '--nope'/],
+  ] as const) {
+    const result = spawnSync(process.execPath, [...transpiled, 'test/runner/run.ts', ...args], {
+      cwd: top,
+      encoding: 'utf8',
+    })
+    t.match(result, { status: 2, stdout: /^$/, stderr: message })
+    t.notMatch(result.stderr, /^ +at /m)
+  }
+})
