@@ -2,12 +2,12 @@
 # The parts of .ci/deep: how they are declared, chosen and resumed. Needs .ci/steps.sh.
 
 names=()
-declare -A abouts=() commands=() chosen=()
+declare -A descriptions=() commands=() selected=()
 
-# part NAME ABOUT WORD…: declares a part. The words are the command that runs its steps.
+# part NAME DESCRIPTION WORD…: declares a part. The words are the command that runs its steps.
 part() {
   names+=("$1")
-  abouts[$1]=$2
+  descriptions[$1]=$2
   commands[$1]=${*:3}
 }
 
@@ -23,36 +23,36 @@ A part that has passed on the same commit, with the same uncommitted changes and
   --json              prints the names of the chosen parts, and runs none
 
 END
-  for name in "${names[@]}"; do printf '  %-23s %s\n' "$name" "${abouts[$name]}"; done
+  for name in "${names[@]}"; do printf '  %-23s %s\n' "$name" "${descriptions[$name]}"; done
 }
 
-refuse() {
+usage_error() {
   echo "$1" >&2
   exit 2
 }
 
 # choose NAME…
-choose() {
+select_parts() {
   local wanted name found
   for wanted in "$@"; do
     found=
     for name in "${names[@]}"; do
-      if [[ $wanted == all || $name == "$wanted" || $name == "$wanted"-* ]]; then chosen[$name]=1 found=1; fi
+      if [[ $wanted == all || $name == "$wanted" || $name == "$wanted"-* ]]; then selected[$name]=1 found=1; fi
     done
-    [ -n "$found" ] || refuse "a part must be one of ${names[*]}, got $wanted"
+    [ -n "$found" ] || usage_error "a part must be one of ${names[*]}, got $wanted"
   done
 }
 
 # choose_changed COMMIT
-choose_changed() {
+select_changed() {
   local commit touched
   commit=$(git rev-parse --quiet --verify --end-of-options "$1^{commit}") ||
-    refuse "--changed must name a commit of this repository, got ${1:-nothing}"
+    usage_error "--changed must name a commit of this repository, got ${1:-nothing}"
   install_once >&2
   touched=$({ git diff -z --name-only --no-renames "$commit" -- && git ls-files -z --others --exclude-standard; } |
     node --import tsx test/runner/changes.ts)
   # shellcheck disable=SC2086 # one word for each part
-  choose $touched
+  select_parts $touched
 }
 
 install_once() {
@@ -61,7 +61,7 @@ install_once() {
 }
 
 # Prints a hash of all that a result holds for. Fails outside a clone.
-state() {
+worktree_hash() {
   [ -e .git ] && {
     echo "${SEED:-} ${FC_SEED:-} $(node --version)" && git rev-parse HEAD && git diff --binary --no-ext-diff HEAD -- &&
       git ls-files -z --others --exclude-standard | xargs -0 -r sha256sum --
@@ -71,7 +71,7 @@ state() {
 # run_part NAME AGAIN: the record of a part that has passed has the state in its first line, and then the counts.
 run_part() {
   local part=$1 record=.tap/deep/$1 before first steps name
-  before=$(state) || before=
+  before=$(worktree_hash) || before=
   if [ -z "$2" ] && [ -e "$record" ] && [ "$(head -n 1 "$record")" = "$before" ]; then
     printf '\n=== %s has passed before; --again repeats it\n' "$part"
     cp "$record" "$work/$part, in an earlier run.log"
@@ -82,9 +82,9 @@ run_part() {
   first=$(($(wc -l < "$work/steps") + 1))
   ${commands[$part]}
   steps=$(tail -n "+$first" "$work/steps")
-  if grep -qv '^ok ' <<< "$steps" || [ -z "$before" ] || [ "$(state)" != "$before" ]; then return; fi
+  if grep -qv '^ok ' <<< "$steps" || [ -z "$before" ] || [ "$(worktree_hash)" != "$before" ]; then return; fi
   mkdir -p .tap/deep
-  { echo "$before" && while read -r _ _ name; do counts_of "$name"; done <<< "$steps"; } > "$record"
+  { echo "$before" && while read -r _ _ name; do test_counts "$name"; done <<< "$steps"; } > "$record"
 }
 
 # run_parts ARGUMENT…: see usage.
@@ -95,14 +95,14 @@ run_parts() {
       -h | --help) usage; return ;;
       --json) json=1 ;;
       --again) again=1 ;;
-      --changed) choose_changed "${2:-}"; rest=''; shift ;;
-      *) choose "$1"; rest='' ;;
+      --changed) select_changed "${2:-}"; rest=''; shift ;;
+      *) select_parts "$1"; rest='' ;;
     esac
     shift
   done
-  [ -z "$rest" ] || choose "$rest"
+  [ -z "$rest" ] || select_parts "$rest"
   for name in "${names[@]}"; do
-    [ -z "${chosen[$name]:-}" ] || parts+=("$name") quoted+="\"$name\","
+    [ -z "${selected[$name]:-}" ] || parts+=("$name") quoted+="\"$name\","
   done
   [ -z "$json" ] || { echo "[${quoted%,}]"; return; }
   echo "parts: ${parts[*]:-none}"

@@ -4,7 +4,7 @@ export CI=true NO_COLOR=1
 
 work=$(mktemp -d "${TMPDIR:-/tmp}/telepathine-ci.XXXXXX")
 trap 'rm -rf --one-file-system "$work"' EXIT
-trap 'end_children $$; exit 130' INT TERM HUP
+trap 'kill_process_tree $$; exit 130' INT TERM HUP
 touch "$work/steps" "$work/notes"
 
 # Programs that are not installed system-wide stay here between runs.
@@ -13,22 +13,22 @@ tools=${TELEPATHINE_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/telepathine}
 # The seconds that steps should take, by name. The summary shows them, and they fail nothing.
 declare -A budgets=()
 
-# end_children PID: an interrupted run leaves nothing behind, although Ctrl-C reaches no step.
-end_children() {
+# kill_process_tree PID: an interrupted run leaves nothing behind, although Ctrl-C reaches no step.
+kill_process_tree() {
   local child children
   children=$(pgrep -P "$1") || true
   [ "$1" = $$ ] || kill "$1" 2> /dev/null || true
-  for child in $children; do end_children "$child"; done
+  for child in $children; do kill_process_tree "$child"; done
 }
 
-# limited COMMAND…: ends a command that hangs. A busy machine stays far below this limit.
-limited() {
+# with_timeout COMMAND…: ends a command that hangs. A busy machine stays far below this limit.
+with_timeout() {
   timeout --verbose 3000 "$@"
 }
 
 # step NAME COMMAND…: runs the command and records the outcome. A failure does not stop the script.
 step() {
-  local name=${part:+$part: }$1 began=$SECONDS outcome=ok out tee
+  local name=${part:+$part: }$1 started=$SECONDS outcome=ok out tee
   shift
   printf '\n=== %s\n' "$name"
   exec {out}> >(exec tee "$work/$name.log")
@@ -39,13 +39,13 @@ step() {
   exec {out}>&-
   # All has been printed when tee ends. A process that the step left behind may keep it from ending.
   timeout 5 tail --pid="$tee" -s 0.1 -f /dev/null || true
-  [ "$outcome" != ok ] || [ ! -e "$work/$name.open" ] || outcome=OPEN
-  printf -- '--- %s: %s, %s s\n' "$name" "$outcome" $((SECONDS - began))
-  echo "$outcome $((SECONDS - began)) $name" >> "$work/steps"
+  [ "$outcome" != ok ] || [ ! -e "$work/$name.not-checked" ] || outcome=NOT_CHECKED
+  printf -- '--- %s: %s, %s s\n' "$name" "$outcome" $((SECONDS - started))
+  echo "$outcome $((SECONDS - started)) $name" >> "$work/steps"
 }
 
-# both FUNCTION FUNCTION: runs two lists of steps side by side. The output of the second follows that of the first.
-both() {
+# in_parallel FUNCTION FUNCTION: runs two lists of steps side by side. The output of the second follows that of the first.
+in_parallel() {
   local second
   "$2" > "$work/second.out" 2>&1 &
   second=$!
@@ -54,10 +54,10 @@ both() {
   cat "$work/second.out"
 }
 
-# note TEXT: reports that the step could not check its subject, now and in the summary. Its outcome is then OPEN.
-note() {
+# not_checked TEXT: reports that the step could not check its subject, now and in the summary. Its outcome is then OPEN.
+not_checked() {
   echo "$1" | tee -a "$work/notes"
-  touch "$work/$name.open"
+  touch "$work/$name.not-checked"
 }
 
 # Ends the run if a step has failed.
@@ -65,8 +65,8 @@ stop_if_failed() {
   ! grep -q '^FAILED ' "$work/steps" || finish || exit
 }
 
-# counts_of STEP: prints the closing lines of the test runners in a step.
-counts_of() {
+# test_counts STEP: prints the closing lines of the test runners in a step.
+test_counts() {
   grep -saE '^[0-9]+ passed, [0-9]+ failed, [0-9]+ skipped$' "$work/$1.log" || true
 }
 
@@ -80,7 +80,7 @@ finish() {
     while read -r -a counts; do
       passed=$((passed + counts[0]))
       failed=$((failed + counts[2]))
-    done < <(counts_of "$name")
+    done < <(test_counts "$name")
     [ "$outcome" = FAILED ] || continue
     [ "$failed" -gt "$before" ] || failed=$((failed + 1))
     printf '\n=== %s failed\n' "$name"
@@ -88,7 +88,7 @@ finish() {
   done < "$work/steps"
   printf '\n=== %s s in all\n' "$SECONDS"
   while read -r outcome seconds name; do
-    printf '%-6s %5s s  %s\n' "$outcome" "$seconds" "$name${budgets[$name]:+ (budget ${budgets[$name]} s)}"
+    printf '%-11s %5s s  %s\n' "$outcome" "$seconds" "$name${budgets[$name]:+ (budget ${budgets[$name]} s)}"
   done < "$work/steps"
   cat "$work/notes"
   printf '\n%s passed, %s failed\n' "$passed" "$failed"
@@ -173,7 +173,7 @@ tests_on() {
 
 # cost [WORKLOAD]…: compares counts of instructions and traffic with their ceilings.
 cost() {
-  limited npm run --silent cost -- "$@"
+  with_timeout npm run --silent cost -- "$@"
 }
 
 # Packs what has been built into $work/telepathine.tgz.

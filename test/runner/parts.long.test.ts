@@ -57,7 +57,7 @@ t.test('a part runs again if it has failed or could not check', async (t) => {
   const { deep } = await repository(t)
   deep()
   t.match(deep(['--again'], 'false'), { status: 1, stdout: /\n4 passed, 1 failed\n$/ })
-  t.strictSame(deep([], 'note NOT').ran, ['search-a'])
+  t.strictSame(deep([], 'not_checked NOT').ran, ['search-a'])
   t.strictSame(deep().ran, ['search-a'])
 })
 
