@@ -1,4 +1,4 @@
-// Reads the answer of `npm audit --json`. Fails for a vulnerability in what users install, or in what dist/ contains.
+// Reads the output of `npm audit --json`, and fails if a production dependency or a bundled package is vulnerable.
 import { readFileSync } from 'node:fs'
 
 const [report, lock] = [process.argv[2], 'package-lock.json'].map(file => JSON.parse(readFileSync(file, 'utf8')))

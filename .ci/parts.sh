@@ -1,10 +1,10 @@
 # shellcheck shell=bash
-# The parts of .ci/deep: how they are declared, chosen and resumed. Needs .ci/steps.sh.
+# Helpers that declare, select and resume the parts of .ci/deep. Requires .ci/steps.sh.
 
 names=()
 declare -A descriptions=() commands=() selected=()
 
-# part NAME DESCRIPTION WORD…: declares a part. The words are the command that runs its steps.
+# part NAME DESCRIPTION WORD…: declares a part. The remaining words are the command that runs its steps.
 part() {
   names+=("$1")
   descriptions[$1]=$2
@@ -15,12 +15,12 @@ usage() {
   local name
   cat << 'END'
 Usage: .ci/deep [--changed <commit>] [--again] [--json] [part]…
-Without a part or --changed, all parts run. A name also stands for the parts that begin with it: search for search-work.
-A part that has passed on the same commit, with the same uncommitted changes and SEED, does not run again.
+By default, all parts run. A name also selects the parts that it is a prefix of, so search includes search-work.
+A part is skipped if it has already passed on the same commit, with the same uncommitted changes and SEED.
 
-  --changed <commit>  adds the parts that the changes since this commit touch, uncommitted ones too
-  --again             also runs the parts that have passed
-  --json              prints the names of the chosen parts, and runs none
+  --changed <commit>  adds the parts affected by changes since this commit, including uncommitted ones
+  --again             also reruns the parts that have already passed
+  --json              prints the names of the selected parts instead of running them
 
 END
   for name in "${names[@]}"; do printf '  %-23s %s\n' "$name" "${descriptions[$name]}"; done
@@ -31,7 +31,7 @@ usage_error() {
   exit 2
 }
 
-# choose NAME…
+# select_parts NAME…: selects the parts with these names or name prefixes.
 select_parts() {
   local wanted name found
   for wanted in "$@"; do
@@ -43,7 +43,7 @@ select_parts() {
   done
 }
 
-# choose_changed COMMIT
+# select_changed COMMIT: selects the parts affected by changes since that commit.
 select_changed() {
   local commit touched
   commit=$(git rev-parse --quiet --verify --end-of-options "$1^{commit}") ||
@@ -51,7 +51,7 @@ select_changed() {
   install_once >&2
   touched=$({ git diff -z --name-only --no-renames "$commit" -- && git ls-files -z --others --exclude-standard; } |
     node --import tsx test/runner/changes.ts)
-  # shellcheck disable=SC2086 # one word for each part
+  # shellcheck disable=SC2086 # split into one argument per part
   select_parts $touched
 }
 
@@ -60,7 +60,7 @@ install_once() {
   stop_if_failed
 }
 
-# Prints a hash of all that a result holds for. Fails outside a clone.
+# Prints a hash of the seeds, Node.js version and working tree that a result is valid for. Fails outside a clone.
 worktree_hash() {
   [ -e .git ] && {
     echo "${SEED:-} ${FC_SEED:-} $(node --version)" && git rev-parse HEAD && git diff --binary --no-ext-diff HEAD -- &&
@@ -68,7 +68,8 @@ worktree_hash() {
   } | git hash-object --stdin
 }
 
-# run_part NAME AGAIN: the record of a part that has passed has the state in its first line, and then the counts.
+# run_part NAME AGAIN: runs a part, unless it has already passed and AGAIN is empty. The record of a passed part
+# contains the worktree hash, followed by the test counts.
 run_part() {
   local part=$1 record=.tap/deep/$1 before first steps name
   before=$(worktree_hash) || before=
@@ -87,7 +88,7 @@ run_part() {
   { echo "$before" && while read -r _ _ name; do test_counts "$name"; done <<< "$steps"; } > "$record"
 }
 
-# run_parts ARGUMENT…: see usage.
+# run_parts ARGUMENT…: parses the arguments described in `usage`, and runs the selected parts.
 run_parts() {
   local name again='' json='' rest=all parts=() quoted=''
   while [ $# -gt 0 ]; do

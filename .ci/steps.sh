@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The steps of .ci/run and .ci/deep: how they run, how they are counted, and the programs that they need.
+# Helpers for .ci/run and .ci/deep that run steps, count their results and install the programs they need.
 export CI=true NO_COLOR=1
 
 work=$(mktemp -d "${TMPDIR:-/tmp}/telepathine-ci.XXXXXX")
@@ -7,13 +7,13 @@ trap 'rm -rf --one-file-system "$work"' EXIT
 trap 'kill_process_tree $$; exit 130' INT TERM HUP
 touch "$work/steps" "$work/notes"
 
-# Programs that are not installed system-wide stay here between runs.
+# Programs that aren't installed system-wide are cached here between runs.
 tools=${TELEPATHINE_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/telepathine}
 
-# The seconds that steps should take, by name. The summary shows them, and they fail nothing.
+# The expected duration of each step in seconds, by name. The summary shows it, but exceeding it isn't a failure.
 declare -A budgets=()
 
-# kill_process_tree PID: an interrupted run leaves nothing behind, although Ctrl-C reaches no step.
+# kill_process_tree PID: cleans up after an interrupt. Steps run in the background, so Ctrl-C doesn't reach them.
 kill_process_tree() {
   local child children
   children=$(pgrep -P "$1") || true
@@ -21,7 +21,7 @@ kill_process_tree() {
   for child in $children; do kill_process_tree "$child"; done
 }
 
-# with_timeout COMMAND…: ends a command that hangs. A busy machine stays far below this limit.
+# with_timeout COMMAND…: kills the command if it hangs. Even on a busy machine, no command comes close to this limit.
 with_timeout() {
   timeout --verbose 3000 "$@"
 }
@@ -33,18 +33,18 @@ step() {
   printf '\n=== %s\n' "$name"
   exec {out}> >(exec tee "$work/$name.log")
   tee=$!
-  # In the background, as bash runs a trap only when the command in the foreground has ended.
+  # Run it in the background, because bash defers traps until a foreground command has exited.
   { "$@" || exit; } < /dev/null >&"$out" 2>&1 &
   wait $! || outcome=FAILED
   exec {out}>&-
-  # All has been printed when tee ends. A process that the step left behind may keep it from ending.
+  # The output is complete once tee exits. Limit the wait, because a leftover process may keep the pipe open.
   timeout 5 tail --pid="$tee" -s 0.1 -f /dev/null || true
   [ "$outcome" != ok ] || [ ! -e "$work/$name.not-checked" ] || outcome=NOT_CHECKED
   printf -- '--- %s: %s, %s s\n' "$name" "$outcome" $((SECONDS - started))
   echo "$outcome $((SECONDS - started)) $name" >> "$work/steps"
 }
 
-# in_parallel FUNCTION FUNCTION: runs two lists of steps side by side. The output of the second follows that of the first.
+# in_parallel FUNCTION FUNCTION: runs two lists of steps concurrently. The second one's output is printed last.
 in_parallel() {
   local second
   "$2" > "$work/second.out" 2>&1 &
@@ -54,23 +54,24 @@ in_parallel() {
   cat "$work/second.out"
 }
 
-# not_checked TEXT: reports that the step could not check its subject, now and in the summary. Its outcome is then OPEN.
+# not_checked TEXT: marks the current step as NOT_CHECKED, and prints the reason both now and in the summary.
 not_checked() {
   echo "$1" | tee -a "$work/notes"
   touch "$work/$name.not-checked"
 }
 
-# Ends the run if a step has failed.
+# Prints the summary and exits if any step has failed.
 stop_if_failed() {
   ! grep -q '^FAILED ' "$work/steps" || finish || exit
 }
 
-# test_counts STEP: prints the closing lines of the test runners in a step.
+# test_counts STEP: prints the summary line of each test run in a step.
 test_counts() {
   grep -saE '^[0-9]+ passed, [0-9]+ failed, [0-9]+ skipped$' "$work/$1.log" || true
 }
 
-# Prints what failed and the time of each step. The last line counts assertions; another failed step counts as one.
+# Prints the failures and each step's duration, followed by the number of passed and failed assertions. A step that
+# failed without a failed assertion adds one failure.
 finish() {
   local outcome seconds name log counts passed=0 failed=0 before
   while read -r outcome seconds name; do
@@ -95,13 +96,13 @@ finish() {
   [ "$failed" -eq 0 ]
 }
 
-# suites NAME…: runs suites of test/runner/suites.ts. A test that lacks a program fails.
+# suites NAME…: runs suites from test/runner/suites.ts. A test fails if a program that it needs is missing.
 suites() {
   node --import tsx test/runner/run.ts --complete "$@"
 }
 
-# debian PACKAGE[=VERSION]…: installs the packages that are missing. A version is that of the program's makers, because
-# Debian withdraws its own revisions when it publishes a fix.
+# debian PACKAGE[=VERSION]…: installs the packages that are missing. Only the upstream version is pinned, because
+# Debian removes its old revisions when it publishes a fix.
 debian() {
   local wanted missing=() apt=(apt-get -qq -o DPkg::Lock::Timeout=300)
   for wanted in "$@"; do
@@ -115,7 +116,7 @@ debian() {
     "${missing[@]}" > "$work/apt.out"; then
     echo "installed ${missing[*]}"
   else
-    echo "failed: apt could not install ${missing[*]}; this takes root on Debian 12"
+    echo "failed: apt could not install ${missing[*]}; this requires root on Debian 12"
     return 1
   fi
 }
@@ -124,13 +125,13 @@ brokers() {
   debian nats-server=2.9.10 rabbitmq-server=3.10.8 procps openssl
 }
 
-# Debian replaces each minor version of PostgreSQL, so only the major one is fixed. Tests start servers of their own.
+# Debian only keeps the latest minor version of PostgreSQL, so only the major is pinned. Tests start their own servers.
 database() {
   debian postgresql-15 pgbouncer=1.18.0 procps
 }
 
-# conda PACKAGE=VERSION…: installs packages of conda-forge unless they are there, and puts them on the path of the step.
-# CONDA_SUBDIR names another platform.
+# conda PACKAGE=VERSION…: installs packages from conda-forge if necessary, and adds them to the step's PATH.
+# Set CONDA_SUBDIR to install them for another platform.
 conda() {
   local prefix
   prefix=$tools/$(tr ' =' '+-' <<< "$*")${CONDA_SUBDIR:+-$CONDA_SUBDIR}
@@ -146,7 +147,7 @@ conda() {
   PATH=$prefix/bin:$PATH
 }
 
-# npm_program PACKAGE@VERSION: installs a program of the npm registry unless it is there, and puts it on the path.
+# npm_program PACKAGE@VERSION: installs a program from npm if necessary, and adds it to the step's PATH.
 npm_program() {
   local prefix=$tools/npm-${1//\//-}
   if [ ! -e "$prefix/READY" ]; then
@@ -159,24 +160,24 @@ npm_program() {
 
 declare -A node_versions=([20]=20.20.2 [22]=22.22.3 [24]=24.16.0 [26]=26.10.0)
 
-# use_node MAJOR: puts that Node.js on the path of the step.
+# use_node MAJOR: adds that version of Node.js to the step's PATH.
 use_node() {
   local version=${node_versions[$1]}
   [ "$(node --version)" = "v$version" ] || conda "nodejs=$version" || return
   node --version | grep -Fx "v$version"
 }
 
-# tests_on MAJOR SUITE…
+# tests_on MAJOR SUITE…: runs suites on that version of Node.js.
 tests_on() {
   use_node "$1" && suites "${@:2}"
 }
 
-# cost [WORKLOAD]…: compares counts of instructions and traffic with their ceilings.
+# cost [WORKLOAD]…: compares instruction and traffic counts with their ceilings.
 cost() {
   with_timeout npm run --silent cost -- "$@"
 }
 
-# Packs what has been built into $work/telepathine.tgz.
+# Packs the current build into $work/telepathine.tgz.
 pack() {
   local name
   name=$(npm pack --silent --ignore-scripts --pack-destination "$work" | tail -n 1) &&
