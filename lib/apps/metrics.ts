@@ -12,20 +12,30 @@ export function appFamilies(
   failures: ReadonlyMap<string, number>,
 ): Family[] {
   return [
-    gauge('apps', 'Worker apps here, by state; waiting: it crashed, and will be started again.', ['state'], () => {
-      const counts: Record<string, number> = Object.fromEntries(standingStates.map((state) => [state, 0]))
-      for (const state of states.values()) counts[state] = (counts[state] ?? 0) + 1
-      return each('state', counts)
-    }),
-    counter('app_failures_total', 'Times that a worker app here crashed or could not be started.', ['app'], () => {
-      const counts: Record<string, number> = {}
-      let shown = 0
-      for (const [app, count] of failures) {
-        const name = shown++ < appsMax ? app : otherApp
-        counts[name] = (counts[name] ?? 0) + count
-      }
-      for (const app of uncounted(failures, states.keys(), appsMax)) counts[app] ??= 0
-      return each('app', counts)
-    }),
+    gauge(
+      'apps',
+      'Worker apps on this peer, by state. A waiting app has crashed and will be restarted.',
+      ['state'],
+      () => {
+        const counts: Record<string, number> = Object.fromEntries(standingStates.map((state) => [state, 0]))
+        for (const state of states.values()) counts[state] = (counts[state] ?? 0) + 1
+        return each('state', counts)
+      },
+    ),
+    counter(
+      'app_failures_total',
+      'Number of times a worker app on this peer crashed or failed to start.',
+      ['app'],
+      () => {
+        const counts: Record<string, number> = {}
+        let shown = 0
+        for (const [app, count] of failures) {
+          const name = shown++ < appsMax ? app : otherApp
+          counts[name] = (counts[name] ?? 0) + count
+        }
+        for (const app of uncounted(failures, states.keys(), appsMax)) counts[app] ??= 0
+        return each('app', counts)
+      },
+    ),
   ]
 }

@@ -32,17 +32,17 @@ export function appRoutes(host: RoutedHost, survey: (folder: string) => Promise<
       method: 'GET',
       path: '/apps',
       writes: false,
-      summary: 'The apps of the cluster, and how far each peer is with each.',
+      summary: "Lists the cluster's apps and their status on each peer.",
       answer: (exchange) => exchange.json(200, { cluster: host.cluster, apps: host.apps() }),
     },
     {
       method: 'GET',
       path: '/apps/:dir/:worker',
       writes: false,
-      summary: 'One of them.',
+      summary: 'Returns one app and its status on each peer.',
       answer: (exchange) => {
         const found = host.app(nameOf(exchange))
-        if (!found) throw new Refusal(404, 'ERR_KEY', `there is no order for app ${nameOf(exchange)}`)
+        if (!found) throw new Refusal(404, 'ERR_KEY', `there is no start or stop request for app ${nameOf(exchange)}`)
         exchange.json(200, found)
       },
     },
@@ -50,7 +50,9 @@ export function appRoutes(host: RoutedHost, survey: (folder: string) => Promise<
       method: 'GET',
       path: '/apps/:dir',
       writes: false,
-      summary: 'The versions of an app folder: those kept here, the highest in the cluster, and those for a rollback.',
+      summary:
+        'Lists the versions of an app directory: those stored on this peer, the highest in the cluster, and those ' +
+        'available for a rollback.',
       answer: async (exchange) => {
         const folder = exchange.parameter('dir')
         exchange.json(200, { ...(await survey(folder)), versions: host.versions(folder) })
@@ -60,7 +62,8 @@ export function appRoutes(host: RoutedHost, survey: (folder: string) => Promise<
       method: 'PUT',
       path: '/apps/:dir/:worker',
       writes: true,
-      summary: 'Starts an app in the cluster: { peers?, hash? }; answers with the order that peers will follow.',
+      summary:
+        'Starts an app in the cluster. The body is { peers?, hash? }. Returns the desired state that peers will apply.',
       takes: { schema: { type: 'object', properties: { peers: { type: 'number' }, hash: { type: 'string' } } } },
       gives: { 202: {} },
       answer: async (exchange) => {
@@ -79,7 +82,7 @@ export function appRoutes(host: RoutedHost, survey: (folder: string) => Promise<
       method: 'POST',
       path: '/deploy',
       writes: true,
-      summary: `Takes code (${deploymentType}): a line of JSON, the signed manifest, then the archive.`,
+      summary: `Uploads code (${deploymentType}): the signed manifest as one line of JSON, followed by the archive.`,
       takes: { type: deploymentType, schema: { type: 'string' } },
       gives: { 201: {} },
       answer: (exchange) => deploy(host, exchange),
@@ -137,7 +140,7 @@ async function deploy(host: RoutedHost, exchange: Exchange): Promise<void> {
 
 /** Reads the first line of a deployment. */
 async function readHead(chunks: AsyncIterator<Buffer>): Promise<{ signed: SignedManifest; rest: Buffer }> {
-  const refusal = new Refusal(400, 'ERR_VALUE', 'the body must begin with a signed manifest as a line of JSON')
+  const refusal = new Refusal(400, 'ERR_VALUE', 'the body must start with a signed manifest as one line of JSON')
   let head = Buffer.alloc(0)
   while (!head.includes('\n')) {
     const next = await chunks.next()

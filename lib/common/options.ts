@@ -79,7 +79,7 @@ export class OptionReader<T extends object> {
         if (options[given] !== undefined) found[name] = options[given]
       } else if (options[given] !== undefined && !isSame(found[name], options[given])) {
         const values = `${describe(found[name])} and ${describe(options[given])} as ${given}`
-        throw this.#error(`option ${this.#full(name)} is given twice, got ${values}`)
+        throw this.#error(`option ${this.#full(name)} was specified twice, got ${values}`)
       }
     }
     return found as T

@@ -16,7 +16,7 @@ export function packagedProgram(path: string, module: string | undefined = impor
   const program = module === undefined ? undefined : new URL(`../${file}`, module)
   if (program && existsSync(program)) return program
   const mend =
-    'exclude telepathine from the bundle (for esbuild: --external:telepathine; for Next.js: serverExternalPackages) ' +
-    'and install it beside it'
+    'exclude telepathine from the bundle (for esbuild: --external:telepathine; for Next.js: ' +
+    'serverExternalPackages) and install it alongside the bundle'
   throw new TelepathineError('ERR_OPTION', `${path} is missing, because telepathine was bundled: ${mend}`)
 }

@@ -5,7 +5,7 @@ export function messageOf(thrown: unknown): string {
   try {
     return String(thrown instanceof Error ? thrown.message : thrown)
   } catch {
-    return 'a value without a text'
+    return 'a value with no string representation'
   }
 }
 

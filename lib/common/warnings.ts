@@ -187,7 +187,7 @@ export function warnUnheard(error: Error, reporter = ofProcess): void {
   const frames = framesOf(error)
   const code = errorCodes.find((known) => known === codeOf(error)) ?? 'ERR_HANDLER'
   const subject = frames === '' ? `${name}: ${message}` : frames
-  const remedy = 'listen for the event error'
+  const remedy = 'add a listener for the error event'
   reporter.report({
     code,
     subject,
@@ -223,7 +223,7 @@ export function printWarning(report: Report): void {
     return process.emitWarning(text, lost === undefined ? { code } : { code, detail: countOf(report) })
   }
   const own = codeOf(error)
-  const detail = `${escapedLines(redact(framesOf(error)))}\n(there is no listener for the event error)`
+  const detail = `${escapedLines(redact(framesOf(error)))}\n(there is no listener for the error event)`
   process.emitWarning(escapedLines(redact(reasonOf(error))), {
     type: error.name,
     detail,

@@ -89,10 +89,13 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     const { name } = definition
     lifecycle.checkOpen()
     if (settings.isHost && router.entities.has(name)) {
-      throw new TelepathineError('ERR_BUSY', `${name} is hosted here already; stop() it first, or pass { host: false }`)
+      throw new TelepathineError(
+        'ERR_BUSY',
+        `${name} is already hosted on this peer; stop() it first, or pass { host: false }`,
+      )
     }
     const engine = settings.isHost ? router.durable?.engine : undefined
-    const values = engine && need(engine, 'values', 'a host of entities')
+    const values = engine && need(engine, 'values', 'an entity host')
     warnOfIgnoredOptions(options, values !== undefined)
     // Without a queue, a state moves to its next host inside a call, so it must fit the payload limit.
     if (values === undefined)

@@ -79,7 +79,7 @@ export class FolderModes {
 }
 
 function warnOfOpen(path: string, mode: number): void {
-  const cause = `${path} is more readable than the shared folder: run chmod ${mode.toString(8)} on it`
+  const cause = `${path} is more widely readable than the shared directory: run chmod ${mode.toString(8)} on it`
   warnOnce(`open folder ${path}`, cause, 'ERR_DENIED')
 }
 

@@ -191,7 +191,7 @@ export class Folder {
     const totalBytes = this.#totalBytes - oldBytes + data.length
     const { maxFileSize, maxTotalSize } = this.#limits
     if (data.length > maxFileSize) throw tooLarge(name, data.length, maxFileSize)
-    if (totalBytes > maxTotalSize) throw tooLarge('the sum of all files', totalBytes, maxTotalSize)
+    if (totalBytes > maxTotalSize) throw tooLarge('the total of all files', totalBytes, maxTotalSize)
     // counted before the write, because writes of other files may overlap
     this.#setSize(name, Math.max(oldBytes, data.length))
     let permissions: Permissions | undefined
@@ -220,7 +220,7 @@ export class Folder {
     await this.#makeParents(name)
     if (folders?.wanted) this.modes.apply(name, folders.wanted, folders.before)
     const stats = await this.#stat(path)
-    if (stats?.isDirectory() && !(await removeEmptyTree(path))) throw inTheWay(name, 'a folder')
+    if (stats?.isDirectory() && !(await removeEmptyTree(path))) throw inTheWay(name, 'a directory')
     if (stats && !stats.isFile() && !stats.isDirectory()) throw inTheWay(name, 'a link or a device')
     const partial = partialIn(dirname(path))
     const old = stats?.isFile() ? stats : undefined
@@ -337,7 +337,7 @@ export class Folder {
     const real = await realpath(path)
     const root = this.#root.endsWith(sep) ? this.#root : this.#root + sep
     if (real === this.#root || real.startsWith(root)) return
-    throw new TelepathineError('ERR_DENIED', `${path} leads out of ${this.#root}`)
+    throw new TelepathineError('ERR_DENIED', `${path} resolves outside ${this.#root}`)
   }
 }
 
@@ -365,7 +365,7 @@ export async function readWhole(path: string, name: string, maxFileSize: number)
       if (bytesRead !== after.size || after.mtimeMs !== before.mtimeMs) continue
       return { data, time: Math.round(after.mtimeMs), ...permissionsOnDisk(after.mode) }
     }
-    throw new TelepathineError('ERR_BUSY', `${name} changes while it is read`)
+    throw new TelepathineError('ERR_BUSY', `${name} changed while it was being read`)
   } finally {
     await file.close()
   }
@@ -467,7 +467,7 @@ export async function removeEmpty(path: string): Promise<boolean> {
 }
 
 function tooLarge(what: string, bytes: number, maxBytes: number): TelepathineError {
-  return new TelepathineError('ERR_TOO_LARGE', `${what} must have at most ${maxBytes} bytes, got ${bytes}`)
+  return new TelepathineError('ERR_TOO_LARGE', `${what} must be at most ${maxBytes} bytes, got ${bytes}`)
 }
 
 function inTheWay(name: string, what: string): TelepathineError {

@@ -30,8 +30,8 @@ export function nameFault(name: string): string | undefined {
   if (fault !== undefined) return fault
   if (forbidden.test(name)) return 'contains a control character or one of < > : " | ? * \\'
   for (const segment of name.split('/')) {
-    if (/[. ]$/.test(segment)) return 'has a part that ends in a dot or a space'
-    if (device.test(segment)) return `has the reserved part "${segment}"`
+    if (/[. ]$/.test(segment)) return 'has a segment that ends in a dot or a space'
+    if (device.test(segment)) return `has the reserved segment "${segment}"`
     if (segment.startsWith(partialPrefix)) return 'is reserved for unfinished files'
     if (segment.startsWith(journalPrefix)) return 'is reserved for sync journals'
   }
@@ -44,9 +44,9 @@ function generalFault(path: string, bytesMax: number): string | undefined {
   if (path.includes('\0')) return 'contains a NUL character'
   if (loneSurrogate.test(path)) return 'is not well-formed Unicode'
   for (const segment of path.split('/')) {
-    if (segment === '') return 'is absolute or has an empty part'
-    if (segment === '.' || segment === '..') return `has the part "${segment}"`
-    if (Buffer.byteLength(segment) > segmentBytesMax) return `has a part of more than ${segmentBytesMax} bytes`
+    if (segment === '') return 'is absolute or has an empty segment'
+    if (segment === '.' || segment === '..') return `has the segment "${segment}"`
+    if (Buffer.byteLength(segment) > segmentBytesMax) return `has a segment longer than ${segmentBytesMax} bytes`
   }
   return undefined
 }

@@ -21,8 +21,8 @@ export function claimPrefix(port: PeerPort, use: FolderUse, prefix: string): () 
     port.reporter.report({
       code: 'ERR_OPTION',
       subject: `keyPrefix ${other.path} ${use.path}`,
-      cause: `the folders ${other.path} and ${use.path} both use the keyPrefix ${common}, so their files are mixed`,
-      remedy: "give each folder its own option keyPrefix on all peers, such as 'public:' and 'private:'",
+      cause: `the directories ${other.path} and ${use.path} both use the keyPrefix ${common}, so their files are mixed`,
+      remedy: "give each directory its own keyPrefix option on all peers, such as 'public:' and 'private:'",
     })
     break
   }

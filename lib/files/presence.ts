@@ -58,11 +58,12 @@ export class Presence {
       return unknown(at, 'is a link that is not followed')
     }
     if (known && stats && !stats.isFile() && !stats.isDirectory()) return unknown(at, 'has become a device or socket')
-    if (known && nearest && nearest.dev !== known.device) return unknown(folder, 'lacks a volume that was mounted')
+    if (known && nearest && nearest.dev !== known.device)
+      return unknown(folder, 'is missing a previously mounted volume')
     if (known?.isUnlinked) return absent
     if (nearest && (known?.folders[folders.length - 1] === identityOf(nearest) || this.#holdsFile(folder)))
       return absent
-    return unknown(folder, 'shows no file')
+    return unknown(folder, 'appears to have no files')
   }
 
   /** Whether a folder with files has taken the place of the one that held a missing file. */

@@ -73,8 +73,8 @@ export class Trash implements Keeper {
     owner.reporter.report({
       code: 'ERR_OPTION',
       subject: `trash inside ${folder}`,
-      cause: `the trash lies ${exposedIn(folder)}`,
-      remedy: 'set the option stateDirectory to a folder outside it, or the option trash to false',
+      cause: `the trash is ${exposedIn(folder)}`,
+      remedy: 'set the stateDirectory option to a directory outside it, or set the trash option to false',
     })
   }
 
@@ -88,14 +88,15 @@ export class Trash implements Keeper {
       const { folder, keepElsewhere, reporter } = this.#owner
       const file = keepElsewhere && (await readWhole(path, name, Infinity))
       const keptAt = file && (await keepElsewhere(name, file.data).catch(ifFull))
-      const effect = keptAt ? `are kept in ${dirname(keptAt)}, without a bound` : 'are not kept'
+      const effect = keptAt ? `are kept in ${dirname(keptAt)}, with no limit` : 'are not kept'
       const risk = keptAt && isInside(keptAt, folder) ? `, so the copy is stored ${exposedIn(folder)}` : ''
       reporter.report({
         code: 'ERR_DENIED',
         subject: `trash ${(error as NodeJS.ErrnoException).code} ${folder}`,
-        cause: `a file of ${folder} cannot be copied to the trash${risk}`,
+        cause: `a file in ${folder} cannot be copied to the trash${risk}`,
         detail: `old contents such as those of ${JSON.stringify(name)} ${effect} (${String(error)})`,
-        remedy: 'set the option stateDirectory to a writable folder with free space, or the option trash to false',
+        remedy:
+          'set the stateDirectory option to a writable directory with free space, or set the trash option to false',
       })
     }
   }
@@ -181,7 +182,7 @@ export class Trash implements Keeper {
   /** Synchronous, so that overlapping copies create one folder. */
   #ensureRoot(): string {
     if (this.#root !== undefined && isOwnFolder(this.#root)) return this.#root
-    if (this.#owner.journal === '') throw new Error('there is no home folder')
+    if (this.#owner.journal === '') throw new Error('there is no home directory')
     const directory = dirname(this.#owner.journal)
     mkdirSync(directory, { recursive: true, mode: 0o700 })
     const [root = join(directory, this.#prefix + randomBytes(12).toString('hex'))] = this.#roots()
@@ -237,7 +238,7 @@ export class Trash implements Keeper {
     if (this.#bytes <= bytes) return
     const [first] = this.#last.keys()
     await this.#dropDownTo(bytes, this.#last.values())
-    const detail = `the last copies of files such as ${JSON.stringify(basename(first ?? ''))} are gone`
+    const detail = `the last copies of files such as ${JSON.stringify(basename(first ?? ''))} were removed`
     this.#warnOfRoom('drops last copies early', detail)
   }
 
@@ -278,9 +279,9 @@ export class Trash implements Keeper {
     reporter.report({
       code: 'ERR_TOO_LARGE',
       subject: `trash size ${join(folder, name)}`,
-      cause: `a file of ${folder} is larger than the whole trash`,
+      cause: `a file in ${folder} is larger than the entire trash`,
       detail: `the old contents of ${JSON.stringify(name)} are not kept`,
-      remedy: `raise the option trash.maxSize from ${this.#limits.maxSize} to at least ${bytes}`,
+      remedy: `raise the trash.maxSize option from ${this.#limits.maxSize} to at least ${bytes}`,
     })
   }
 
@@ -295,7 +296,7 @@ export class Trash implements Keeper {
       subject: `trash ${effect} ${folder}`,
       cause: `the trash of ${folder} ${effect}, because its disk is nearly full`,
       detail,
-      remedy: 'free some space, or set the option stateDirectory to a folder on a larger disk',
+      remedy: 'free some space, or set the stateDirectory option to a directory on a larger disk',
     })
   }
 
@@ -306,7 +307,7 @@ export class Trash implements Keeper {
       subject: `trash bound ${folder}`,
       cause: `old copies cannot be removed from the trash of ${folder}`,
       detail: String(error),
-      remedy: 'let this user read and write the folder of the option stateDirectory',
+      remedy: 'give this user read and write access to the directory in the stateDirectory option',
     })
   }
 }
@@ -385,5 +386,5 @@ function isInside(file: string, folder: string): boolean {
 }
 
 function exposedIn(folder: string): string {
-  return `inside the shared folder ${folder}, where a web server could publish deleted files`
+  return `inside the shared directory ${folder}, where a web server could publish deleted files`
 }

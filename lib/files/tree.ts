@@ -116,7 +116,7 @@ export class Tree {
     const real = await realpath(join(this.base, name)).catch(ifMissing)
     if (real === undefined || this.single !== undefined || real.startsWith(join(this.base, sep))) return real
     if (!(await stat(real).catch(ifMissing))?.isFile()) return undefined
-    const reason = 'the link leads out of the folder; give it a FileInput of its own'
+    const reason = 'the link points outside the directory; give it its own FileInput'
     throw new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not shared: ${reason}`)
   }
 

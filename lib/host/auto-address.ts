@@ -86,7 +86,7 @@ async function list({ seeds, transport }: OwnAddressDeps, listing: Listing): Pro
           const hosts = (await transport.addressesOf?.(host)) ?? []
           for (const each of hosts) listing.addresses.push({ host: parseHost(each), port })
         } catch (error) {
-          listing.problem = `the look-up of ${host} failed (${String(codeOf(error))})`
+          listing.problem = `the lookup of ${host} failed (${String(codeOf(error))})`
         }
       }),
     )
@@ -144,9 +144,10 @@ async function waitFor({ clock, signal }: OwnAddressDeps, ms: number, done: Prom
 }
 
 function notFound({ addresses: [first], problem }: Listing, own: readonly string[]): TelepathineError {
-  const cause = first === undefined ? (problem ?? 'no seed gives an address') : `no route leads to ${first.host}`
+  const cause =
+    first === undefined ? (problem ?? 'no seed resolves to an address') : `there is no route to ${first.host}`
   const outer = own.filter((host) => !isLoopback(host))
-  const remedy = outer.length > 0 ? `or set address to one of ${outer.join(', ')}` : 'and the network of this machine'
+  const remedy = outer.length > 0 ? `or set address to one of ${outer.join(', ')}` : "and this machine's network"
   const message = `option address auto found no address: ${cause}; check the seeds, ${remedy}`
   return new TelepathineError('ERR_ADDRESS', message)
 }

@@ -53,5 +53,5 @@ export async function readJSON(request: IncomingMessage, bytesMax: number): Prom
 }
 
 function tooLarge(bytesMax: number): Refusal {
-  return new Refusal(413, 'ERR_TOO_LARGE', `the body must have at most ${bytesMax} bytes`)
+  return new Refusal(413, 'ERR_TOO_LARGE', `the body must be at most ${bytesMax} bytes`)
 }

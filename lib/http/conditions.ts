@@ -16,7 +16,7 @@ function matches(list: string, tag: string | undefined): boolean {
 export function checkConditions(exchange: Exchange, tag: string | undefined): 'unchanged' | undefined {
   const expected = exchange.header('if-match')
   const known = exchange.header('if-none-match')
-  const rule = tag === undefined ? 'the key does not exist' : `the key has the tag ${tag}`
+  const rule = tag === undefined ? 'the key does not exist' : `the key has the ETag ${tag}`
   if (expected !== undefined && !matches(expected, tag)) {
     throw new Refusal(412, 'ERR_VALUE', `if-match failed: ${rule}, got ${expected.slice(0, 100)}`)
   }

@@ -28,7 +28,7 @@ export function isDurableTask(work: Dispatcher, exchange: Exchange, name: string
   if (queueHeader === undefined && directHeader !== undefined) return false
   if (queueHeader !== undefined) {
     if (directHeader === undefined) return true
-    const conflict = `${directHeader} must not be given together with ${queueHeader}; one of them is ignored`
+    const conflict = `${directHeader} cannot be combined with ${queueHeader}; one of them is ignored`
     warnOnce(conflict, conflict)
   }
   return exchange.prefers('respond-async') && (isDurable === true || (work.hasQueue && work.isDurable(name)))
@@ -78,7 +78,7 @@ export async function answerOutcome(work: Dispatcher, exchange: Exchange, token:
 /** Cancels a job, or deletes a dead letter. */
 export async function discard(work: Dispatcher, exchange: Exchange, token: string): Promise<void> {
   if (await work.cancel(token)) return exchange.empty(204)
-  const why = 'this job has ended or is unknown, or waits in RabbitMQ, which cannot cancel it'
+  const why = 'this job has finished, is unknown, or is waiting in RabbitMQ, which cannot cancel it'
   throw new Refusal(404, 'ERR_KEY', why)
 }
 

@@ -60,7 +60,7 @@ export class Refusal extends Error {
 export function refusalOf(error: unknown): Refusal {
   if (error instanceof Refusal) return error
   if (!(error instanceof TelepathineError)) {
-    return new Refusal(500, 'ERR_INTERNAL', 'internal error; see the log of this peer')
+    return new Refusal(500, 'ERR_INTERNAL', "internal error; see this peer's log")
   }
   const { code } = error
   const status = statusOf(error)

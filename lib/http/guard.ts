@@ -47,11 +47,11 @@ export class Guard {
   checkSource(request: IncomingMessage): void {
     const { host, origin } = request.headers
     if (!this.#isOwn(host, request)) {
-      const rule = 'host must be an address of this peer or in option http.hosts'
+      const rule = 'host must be an address of this peer or be listed in the http.hosts option'
       throw new Refusal(403, 'ERR_DENIED', `${rule}, got ${quote(host)}`)
     }
     if (origin !== undefined && origin !== `http://${host}` && origin !== `https://${host}` && !this.#isPage(origin)) {
-      const rule = 'origin must be this peer, or a proxy whose host is in option http.hosts'
+      const rule = 'origin must be this peer, or a proxy whose host is listed in the http.hosts option'
       throw new Refusal(403, 'ERR_DENIED', `${rule}, got ${quote(origin)}`)
     }
   }
@@ -101,7 +101,7 @@ export class Guard {
       throw new Refusal(401, 'ERR_DENIED', reason, { 'www-authenticate': 'Bearer' })
     }
     if (!route.writes && !isPrivate) return
-    const rule = 'authorization must be Bearer with the token of this peer'
+    const rule = "authorization must be Bearer followed by this peer's token"
     throw new Refusal(401, 'ERR_DENIED', rule, { 'www-authenticate': 'Bearer' })
   }
 

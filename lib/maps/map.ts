@@ -255,7 +255,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    */
   watch(pattern = '**', options: StreamOptions = {}): Stream<SharedChange<V>> {
     if (typeof pattern !== 'string' || pattern === '') {
-      throw refuse('pattern', pattern, 'a string that is not empty', 'ERR_KEY')
+      throw refuse('pattern', pattern, 'a non-empty string', 'ERR_KEY')
     }
     const matches = compile(pattern) ?? ((key: string) => key === pattern)
     return this.#shared.peer.streams.open<SharedChange<V>>(streamOptions.map.read(options), (push) => {

@@ -197,7 +197,7 @@ export class Shared implements PeerObserver {
 
 function checked(name: unknown): string {
   if (typeof name === 'string' && name !== '' && !name.includes('\0')) return name
-  throw refuse('name', name, 'a string that is not empty and has no NUL', 'ERR_KEY')
+  throw refuse('name', name, 'a non-empty string without NUL', 'ERR_KEY')
 }
 
 /** Reads each size when it is asked for. The list is a copy, so a walk ends although more are added meanwhile. */

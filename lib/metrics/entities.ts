@@ -18,8 +18,8 @@ export function entityFamilies(types: () => ReadonlyMap<string, () => EntityStat
     })
   return [
     perType('entities_open', 'Open entities on this peer.', 'open'),
-    perType('entity_calls_waiting', 'Calls that wait for an entity on this peer.', 'waiting'),
-    perType('entity_listeners', 'Listeners, from any peer, to the entities of this peer.', 'listeners'),
-    perType('entity_shards', 'Shards of entities that this peer owns, of 1,024 for each type.', 'shards'),
+    perType('entity_calls_waiting', 'Calls waiting for an entity on this peer.', 'waiting'),
+    perType('entity_listeners', "Listeners on any peer that are subscribed to this peer's entities.", 'listeners'),
+    perType('entity_shards', 'Entity shards that this peer owns, out of 1,024 per type.', 'shards'),
   ]
 }

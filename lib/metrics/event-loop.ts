@@ -36,12 +36,12 @@ export class EventLoopMonitor {
     return [
       {
         name: 'telepathine_event_loop_delay_seconds',
-        help: 'Delay of the event loop: quantiles of the last 30 to 60 s.',
+        help: 'Event loop delay, as quantiles over the last 30 to 60 s.',
         type: 'summary',
         labels: [],
         read: () => only(this.#quantiles()),
       },
-      counter('event_loop_active_seconds_total', 'Time that the event loop was busy since HTTP started.', [], () =>
+      counter('event_loop_active_seconds_total', 'Time the event loop has been busy since HTTP started.', [], () =>
         only(performance.eventLoopUtilization(this.#utilisationAtStart).active / 1_000),
       ),
     ]

@@ -14,13 +14,13 @@ export function peerFamilies(counters: Counters): Family[] {
 
 function membership({ view, peers, createdAt }: Counters, census: Counters['census']): Family[] {
   return [
-    gauge('start_time_seconds', 'Start time of this peer since the epoch: its incarnation.', [], () =>
+    gauge('start_time_seconds', 'Start time of this peer since the epoch, which identifies its incarnation.', [], () =>
       only(view.incarnation / 1_000),
     ),
-    gauge('creation_time_seconds', 'Unix time at which this peer was created and its counters began.', [], () =>
+    gauge('creation_time_seconds', 'Unix time at which this peer was created and its counters started.', [], () =>
       only(createdAt / 1_000),
     ),
-    gauge('members', 'Known peers by state, this one included.', ['state'], () => each('state', census().members)),
+    gauge('members', 'Known peers by state, including this one.', ['state'], () => each('state', census().members)),
     counter('member_changes_total', 'State changes of other peers.', ['change'], () => each('change', peers)),
     gauge('phi_max', 'Highest suspicion level (phi) among the observed peers.', [], () => only(census().phiMax)),
     counter('heartbeats_total', 'Heartbeat counter of this incarnation.', [], () =>
@@ -31,7 +31,7 @@ function membership({ view, peers, createdAt }: Counters, census: Counters['cens
 
 function state(counters: Counters, census: Counters['census']): Family[] {
   return [
-    gauge('keys', 'Keys with a value, internal ones included.', ['owner'], () => {
+    gauge('keys', 'Keys with a value, including internal keys.', ['owner'], () => {
       const { own, others } = census()
       return each('owner', { self: own.keys, others: others.keys })
     }),
@@ -46,7 +46,7 @@ function state(counters: Counters, census: Counters['census']): Family[] {
     counter('updates_total', 'Keys and events that this peer wrote.', ['kind'], () => each('kind', counters.own)),
     counter(
       'heard_total',
-      'Keys and events received from other peers; missed: events dropped by a limit.',
+      'Keys and events received from other peers. The missed series counts events dropped because of a limit.',
       ['kind'],
       () => each('kind', counters.heard),
     ),
@@ -55,13 +55,13 @@ function state(counters: Counters, census: Counters['census']): Family[] {
 
 function updates({ view, delays }: Counters): Family[] {
   return [
-    gauge('pending_bytes', 'Bytes of own updates that wait to be sent.', [], () => only(view.stats.pendingBytes)),
+    gauge('pending_bytes', 'Bytes of local updates waiting to be sent.', [], () => only(view.stats.pendingBytes)),
     gauge('send_limit_bytes_per_second', 'Rate at which flow control lets this peer send its own updates.', [], () =>
       only(view.stats.bytesPerSecondMax),
     ),
     counter(
       'backpressure_total',
-      'Calls of set and say that returned false (held) or threw ERR_OVERLOAD (refused).',
+      'Calls to set and say that returned false (held) or threw ERR_OVERLOAD (refused).',
       ['outcome'],
       () => {
         const { held, refused } = view.stats
@@ -70,19 +70,24 @@ function updates({ view, delays }: Counters): Family[] {
     ),
     gauge(
       'lag_seconds',
-      'Age of the oldest own update that another peer lacks, or of unanswered data; 0: none.',
+      'Age of the oldest local update that another peer is missing, or of unacknowledged data. 0 if there is none.',
       [],
       () => only(view.stats.lagMs / 1_000),
     ),
-    histogram('update_delay_seconds', 'Time from set at another peer until the value arrived here.', [], () =>
+    histogram('update_delay_seconds', 'Time from a set on another peer until the value arrived on this peer.', [], () =>
       only(delays),
     ),
-    gauge('differences', 'Signs of missing updates that are being repaired.', [], () => only(view.stats.differences)),
-    counter('exchanges_total', 'Anti-entropy exchanges started: regular, or after a difference.', ['cause'], () => {
-      const { regular, pulled } = view.stats.exchanges
-      return each('cause', { regular, difference: pulled })
-    }),
-    counter('exchanges_unanswered_total', 'Anti-entropy exchanges without an answer.', [], () =>
+    gauge('differences', 'Suspected gaps in updates that are being repaired.', [], () => only(view.stats.differences)),
+    counter(
+      'exchanges_total',
+      'Anti-entropy exchanges started, either periodically or after a detected difference.',
+      ['cause'],
+      () => {
+        const { regular, pulled } = view.stats.exchanges
+        return each('cause', { regular, difference: pulled })
+      },
+    ),
+    counter('exchanges_unanswered_total', 'Anti-entropy exchanges that received no response.', [], () =>
       only(view.stats.exchanges.unanswered),
     ),
   ]
@@ -110,7 +115,7 @@ function network(counters: Counters): Family[] {
     ),
     counter(
       'network_sent_bytes_total',
-      'Bytes sent, without headers of IP, UDP and TCP.',
+      'Bytes sent, excluding IP, UDP and TCP headers.',
       ['protocol'],
       protocols('bytes', 'sent'),
     ),
@@ -122,7 +127,7 @@ function network(counters: Counters): Family[] {
     ),
     counter(
       'network_received_bytes_total',
-      'Bytes received, without headers of IP, UDP and TCP.',
+      'Bytes received, excluding IP, UDP and TCP headers.',
       ['protocol'],
       protocols('bytes', 'received'),
     ),
@@ -130,19 +135,19 @@ function network(counters: Counters): Family[] {
       const { savedBytesOut = 0, savedBytesIn = 0 } = counters.traffic
       return each('direction', { sent: savedBytesOut, received: savedBytesIn })
     }),
-    counter('network_dropped_total', 'Messages not sent, because the peer was slow or unreachable.', [], () =>
+    counter('network_dropped_total', 'Messages not sent because the peer was slow or unreachable.', [], () =>
       only(counters.traffic.dropped),
     ),
-    counter('rejected_total', 'Messages and connections refused, by reason.', ['reason'], () =>
+    counter('rejected_total', 'Messages and connections rejected, by reason.', ['reason'], () =>
       each('reason', counters.rejections),
     ),
-    counter('unknown_total', 'Messages and entries skipped, because only a later release understands them.', [], () =>
+    counter('unknown_total', 'Messages and entries skipped because only a later release understands them.', [], () =>
       only(counters.unknown),
     ),
     gauge('connections', 'TCP connections to peers, including those being opened.', [], () =>
       counters.connections === undefined ? [] : only(counters.connections),
     ),
-    gauge('queued_bytes', 'Bytes that wait on connections to peers.', [], () => only(counters.queuedBytes)),
+    gauge('queued_bytes', 'Bytes waiting to be sent on peer connections.', [], () => only(counters.queuedBytes)),
   ]
 }
 

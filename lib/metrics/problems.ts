@@ -6,12 +6,12 @@ import { lossCodes, withZeros } from './zeros.js'
 /** The metrics of what is wrong with a peer. */
 export function problemFamilies(problems: Problems): Family[] {
   return [
-    gauge('problems', 'Problems of this peer that stand, by kind.', ['kind'], () => each('kind', problems.counts)),
-    counter('problems_total', 'Problems of this peer that have begun, by kind.', ['kind'], () =>
+    gauge('problems', 'Active problems on this peer, by kind.', ['kind'], () => each('kind', problems.counts)),
+    counter('problems_total', 'Problems that have occurred on this peer, by kind.', ['kind'], () =>
       each('kind', problems.begun),
     ),
-    counter('losses_total', 'Things that this peer has reported as lost.', ['what', 'code'], () => losses(problems)),
-    counter('warnings_total', 'Warnings of this peer and its process, by code.', ['code'], () =>
+    counter('losses_total', 'Items that this peer has reported as lost.', ['what', 'code'], () => losses(problems)),
+    counter('warnings_total', 'Warnings from this peer and its process, by code.', ['code'], () =>
       Array.from(withZeros(problems.warnings, errorCodes), ([code, count]) => [{ code }, count] as const),
     ),
   ]

@@ -14,7 +14,7 @@ const states = ['waiting', 'delayed', 'running', 'dead', 'unreadable'] as const
  */
 export function queueFamilies(query: () => Promise<readonly QueueInfo[] | undefined> | undefined): Family[] {
   return [
-    gauge('queue_up', '1 if the queue engine answers within a second, else 0.', [], async () => {
+    gauge('queue_up', '1 if the queue engine responds within a second, otherwise 0.', [], async () => {
       const answer = query()
       return answer === undefined ? [] : only((await answer) === undefined ? 0 : 1)
     }),

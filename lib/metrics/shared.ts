@@ -4,16 +4,16 @@ import { counter, each, type Family, gauge, only } from './families.js'
 /** The metrics of what all peers share. */
 export function sharedFamilies(shared: Shared): Family[] {
   return [
-    gauge('shared_entries', 'Keys of shared maps, shares of counters, and entries of presence lists.', ['kind'], () =>
+    gauge('shared_entries', 'Shared map keys, counter shares and presence entries.', ['kind'], () =>
       each('kind', shared.census()),
     ),
-    gauge('shared_bytes', 'Size of the values of shared maps and counters, and of their deletions.', ['kind'], () =>
+    gauge('shared_bytes', 'Size of the values in shared maps and counters, and of their tombstones.', ['kind'], () =>
       each('kind', { value: shared.stats.valueBytes, deletion: shared.stats.deletionBytes }),
     ),
-    gauge('shared_limit_bytes', 'Limit for the size of those values: maxSharedBytes.', [], () =>
+    gauge('shared_limit_bytes', 'Size limit for shared values (maxSharedBytes).', [], () =>
       only(shared.stats.limitBytes),
     ),
-    counter('shared_deletions_evicted_total', 'Deletions that were forgotten early, for their budget.', [], () =>
+    counter('shared_deletions_evicted_total', 'Tombstones dropped early to stay within their budget.', [], () =>
       only(shared.stats.evicted),
     ),
   ]

@@ -34,19 +34,19 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
     ),
     counter(
       'serves_total',
-      'Calls to this peer that finished or were refused, by outcome.',
+      'Calls to this peer that finished or were rejected, by outcome.',
       ['service', 'outcome'],
       () => outcomes(served(), serveCodes, servedNames(router())),
     ),
-    counter('pushes_dropped_total', 'Pushes that this peer accepted and never began.', [], () =>
+    counter('pushes_dropped_total', 'Pushes that this peer accepted but never started.', [], () =>
       only(router()?.server.counts.dropped ?? 0),
     ),
     histogram('serve_duration_seconds', 'Duration of handlers.', ['service'], () => durations(served())),
     gauge('serve_running', 'Running handlers.', ['service'], () => perService(router(), ({ running }) => running)),
-    gauge('serve_queued', 'Calls to this peer that wait for a handler.', ['service'], () =>
+    gauge('serve_queued', 'Calls to this peer that are waiting for a handler.', ['service'], () =>
       perService(router(), ({ waiting }) => waiting),
     ),
-    gauge('serve_concurrency', 'Maximum number of handlers that run at the same time.', ['service'], () =>
+    gauge('serve_concurrency', 'Maximum number of concurrent handlers.', ['service'], () =>
       perService(router(), ({ concurrency }) => concurrency),
     ),
     counter(
@@ -55,7 +55,7 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
       ['service', 'outcome'],
       () => outcomes(router()?.durable?.producer.enqueued.services ?? new Map(), enqueueCodes),
     ),
-    gauge('serve_held_bytes', 'Input bytes of calls that wait or are being received.', [], () =>
+    gauge('serve_held_bytes', 'Input bytes of calls that are waiting or being received.', [], () =>
       only(router()?.server.counts.heldBytes ?? 0),
     ),
     counter('late_replies_total', 'Messages received for calls that are finished or unknown.', [], () => {

@@ -112,7 +112,7 @@ export class FileExchange {
     const destination = checkDestination(rest.destination ?? basename(path))
     const service = serviceOf(domain)
     if (this.#pending.size >= pendingMax) {
-      throw new TelepathineError('ERR_OVERLOAD', `at most ${pendingMax} files can wait to be sent`)
+      throw new TelepathineError('ERR_OVERLOAD', `at most ${pendingMax} files can be waiting to be sent`)
     }
     const broadcast = {
       path: resolve(this.#settings.fileRoot ?? '.', path),
@@ -173,7 +173,7 @@ export class FileExchange {
 
   #openFolder(): Promise<Folder> {
     const { fileRoot, maxFileBytes } = this.#settings
-    if (fileRoot === undefined) throw refuse('file_root', fileRoot, 'a folder to write files to')
+    if (fileRoot === undefined) throw refuse('file_root', fileRoot, 'a directory to write files to')
     const limits = { maxFileSize: maxFileBytes, maxTotalSize: folderBytesMax }
     return (this.#folder ??= Folder.open(fileRoot, limits))
   }
@@ -217,7 +217,7 @@ export class FileExchange {
     this.#work.serve(readService, (id: unknown) => {
       const file = typeof id === 'string' ? this.#open.get(id) : undefined
       if (file !== undefined) return file.chunks()
-      throw new TelepathineError('ERR_KEY', 'this file is not on offer')
+      throw new TelepathineError('ERR_KEY', 'this file is not being offered')
     })
     this.#isServing = true
   }
@@ -232,7 +232,7 @@ export class FileExchange {
       left -= chunk.length
     }
     if (left === 0) return Buffer.concat(chunks)
-    throw new TelepathineError('ERR_VALUE', `${from} offered ${bytes} bytes and sent a different number`)
+    throw new TelepathineError('ERR_VALUE', `${from} offered ${bytes} bytes but sent a different amount`)
   }
 
   /** Waits until the sender's service is known. Its offer can arrive earlier. */
@@ -248,7 +248,7 @@ export class FileExchange {
     const offer: Partial<Offer> = typeof given === 'object' && given !== null ? given : {}
     const { id, bytes, destination, meta } = offer
     if (typeof id !== 'string' || !Number.isSafeInteger(bytes) || (bytes as number) < 0) {
-      throw new TelepathineError('ERR_VALUE', 'not an offer of a file')
+      throw new TelepathineError('ERR_VALUE', 'not a file offer')
     }
     this.#checkSize(bytes as number)
     const mode = privateMode(offer.mode)
@@ -259,7 +259,7 @@ export class FileExchange {
     const { maxFileBytes } = this.#settings
     if (bytes <= maxFileBytes) return
     const rule = `at most ${maxFileBytes} bytes for ${this.#peer.name}`
-    throw new TelepathineError('ERR_TOO_LARGE', `file must have ${rule}, got ${bytes}`)
+    throw new TelepathineError('ERR_TOO_LARGE', `file must be ${rule}, got ${bytes}`)
   }
 }
 
@@ -272,7 +272,7 @@ function serviceOf(domain: unknown): string {
 
 /** @throws TelepathineError `ERR_KEY` for an absolute path, or one that leaves the folder */
 function checkDestination(destination: unknown): string {
-  const fault = typeof destination === 'string' ? nameFault(destination) : 'is none'
+  const fault = typeof destination === 'string' ? nameFault(destination) : 'is not a string'
   if (fault === undefined) return destination as string
   throw redactedError('ERR_KEY', `destination ${JSON.stringify(destination)}: the name ${fault}`)
 }

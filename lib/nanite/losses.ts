@@ -25,7 +25,7 @@ export class LostPushError extends CallError {
 
   /** @internal */
   constructor({ type, payload, token }: WireRequest, code: ErrorCode, why: string, details: CallErrorDetails) {
-    const what = details.maybeExecuted === true ? 'may be lost' : 'did not run'
+    const what = details.maybeExecuted === true ? 'may have been lost' : 'did not run'
     super(code, `a push of ${JSON.stringify(type)} ${what}: ${why}`, details)
     this.type = type
     this.payload = payload
@@ -50,7 +50,7 @@ export class ErrorEvents {
     const isHeard = this.#peer.listeners('error').length > 0
     if (error instanceof LostPushError) {
       const { code, type: subject, message: cause } = error
-      const remedy = 'a listener for the event error receives each one, and can push it again'
+      const remedy = 'a listener for the error event receives each one, and can push it again'
       this.#reporter.report({ code, subject, cause, remedy, lost: 'pushes', isHeard })
     } else if (!isHeard) warnUnheard(error, this.#reporter)
     try {

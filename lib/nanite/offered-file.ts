@@ -66,5 +66,5 @@ async function* read(handle: FileHandle, bytes: number): AsyncGenerator<Buffer> 
 }
 
 function changedError(): TelepathineError {
-  return new TelepathineError('ERR_BUSY', 'the file was changed while it was sent')
+  return new TelepathineError('ERR_BUSY', 'the file changed while it was being sent')
 }

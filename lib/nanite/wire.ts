@@ -13,10 +13,10 @@ export const pushServiceName = 'nanite push'
 export const pushFailures = {
   ERR_BUSY: 'is full',
   ERR_DENIED: 'denied it',
-  ERR_DRAINING: 'stopped before the action began',
+  ERR_DRAINING: 'stopped before the action started',
   ERR_NO_WORKER: 'does not serve the route',
-  ERR_PEER_LOST: 'stopped before the action ended',
-  ERR_TIMEOUT: 'could not begin it within its timeout',
+  ERR_PEER_LOST: 'stopped before the action finished',
+  ERR_TIMEOUT: 'could not start it within its timeout',
   ERR_VALUE: 'cannot decode it',
 } as const
 

@@ -61,10 +61,10 @@ export class SocketFolder {
     const user = process.getuid?.()
     const { uid, mode } = found
     if (user === undefined) return
-    if (!found.isDirectory()) throw denied(`${this.#path} must be a folder`)
+    if (!found.isDirectory()) throw denied(`${this.#path} must be a directory`)
     if (uid !== user) throw denied(`${this.#path} must belong to user ${user}, got user ${uid}`)
     if ((mode & 0o022) !== 0) {
-      throw denied(`${this.#path} must be writable by its owner alone, got mode ${(mode & 0o777).toString(8)}`)
+      throw denied(`${this.#path} must be writable only by its owner, got mode ${(mode & 0o777).toString(8)}`)
     }
   }
 }
@@ -98,9 +98,12 @@ export async function listenAt(server: Server, path: string): Promise<void> {
 async function removeStale(path: string): Promise<void> {
   const found = await lstat(path).catch(() => undefined)
   if (found === undefined) return
-  if (!found.isSocket()) throw denied(`${path} must be a socket, and is not replaced`)
+  if (!found.isSocket()) throw denied(`${path} is not a socket, so it was not replaced`)
   if (await isListening(path)) {
-    throw Object.assign(new Error(`${path}: another server listens there`), { code: 'EADDRINUSE', syscall: 'listen' })
+    throw Object.assign(new Error(`${path}: another server is already listening there`), {
+      code: 'EADDRINUSE',
+      syscall: 'listen',
+    })
   }
   await rm(path, { force: true })
 }

@@ -45,7 +45,7 @@ export function socketPath(dir: string | undefined, channel: string): string {
   const bytes = Buffer.byteLength(path)
   if (bytes > socketPathBytesMax) {
     const rule = `at most ${socketPathBytesMax} bytes; choose a shorter socketdir`
-    throw redactedError('ERR_OPTION', `path of a socket must have ${rule}, got ${bytes}: ${path}`)
+    throw redactedError('ERR_OPTION', `socket path must be ${rule}, got ${bytes}: ${path}`)
   }
   return path
 }

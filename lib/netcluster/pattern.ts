@@ -64,7 +64,7 @@ function tryCompile(pattern: unknown): RE2JS | string {
     compiled = RE2JS.compile(RE2JS.translateRegExp(pattern), RE2JS.DOTALL)
   } catch (error) {
     const why = error instanceof Error ? error.message : String(error)
-    return `a regular expression without look-ahead and back references (${why})`
+    return `a regular expression without lookahead or backreferences (${why})`
   }
   return compiled.programSize() > programMax ? 'a regular expression with fewer or smaller repetitions' : compiled
 }

@@ -157,11 +157,12 @@ export class Beliefs {
     this.#reconsiderAll(this.#keysOf([peer]))
     if (apartMs <= beliefDeletionMs) return
     const [{ name }, hours] = [this.#believer.gossip.view, Math.floor(apartMs / 3_600_000)]
-    const effect = 'believed keys that were deleted meanwhile can return, because a deletion holds for 24 hours'
+    const effect =
+      'believed keys that were deleted in the meantime can reappear, because deletions are kept for only 24 hours'
     this.#believer.reporter.report({
       code: 'ERR_PEER_LOST',
       subject: `${name} apart ${hours}`,
-      cause: `${name} was apart from ${peer} for ${hours} hours: ${effect}`,
+      cause: `${name} was disconnected from ${peer} for ${hours} hours: ${effect}`,
       remedy: 'delete them again',
     })
   }

@@ -119,9 +119,9 @@ export class Departure {
     if (unconfirmed.length === 0) return
     const others = unconfirmed.length > namedMax ? ` and ${unconfirmed.length - namedMax} others` : ''
     const peers = unconfirmed.slice(0, namedMax).join(', ') + others
-    const effect = areSaved ? 'they may lack some until it restarts' : 'they may lack some'
+    const effect = areSaved ? 'they may be missing some until it restarts' : 'they may be missing some'
     const cause = `${name} has stopped, but ${peers} did not confirm its last writes in time: ${effect}`
-    const remedy = 'raise the option timeoutMS of stop(), or check the network if they count as dead'
+    const remedy = 'raise the timeoutMS option of stop(), or check the network if they are considered dead'
     const code = 'ERR_TIMEOUT'
     this.#error = new TelepathineError(code, `${cause}; ${remedy}`)
     const count = unconfirmed.length

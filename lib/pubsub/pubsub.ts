@@ -98,7 +98,7 @@ function channelsOf(port: PeerPort): PubSub {
 
 function checkChannel(channel: unknown): void {
   if (typeof channel === 'string' && channel !== '') return
-  throw refuse('channel', channel, 'a string that is not empty', 'ERR_KEY')
+  throw refuse('channel', channel, 'a non-empty string', 'ERR_KEY')
 }
 
 function checkListener(listener: unknown): void {

@@ -2,19 +2,19 @@ import { TelepathineError } from '../common/errors.js'
 import type { Capabilities, Capability } from './engine.js'
 
 const postgres = 'a queue on PostgreSQL (postgres:)'
-const allButRabbit = `${postgres}, a queue in a folder (file:) or on NATS JetStream (nats:)`
+const allButRabbit = `${postgres}, a queue in a directory (file:) or on NATS JetStream (nats:)`
 
 /** The engines that have each capability. The error for a missing capability names them. */
 const providers: Readonly<Record<Capability, string>> = {
   locks: allButRabbit,
   records: allButRabbit,
   values: allButRabbit,
-  stores: `${postgres}, in a folder (file:) or in memory (memory:)`,
+  stores: `${postgres}, in a directory (file:) or in memory (memory:)`,
   control: allButRabbit,
-  deduping: `${postgres}, in a folder (file:) or in memory (memory:)`,
-  lists: `${postgres} or in a folder (file:)`,
+  deduping: `${postgres}, in a directory (file:) or in memory (memory:)`,
+  lists: `${postgres} or in a directory (file:)`,
   history: postgres,
-  backup: 'a queue in a folder (file:)',
+  backup: 'a queue in a directory (file:)',
   directory: postgres,
   notices: postgres,
   transactions: postgres,
@@ -32,7 +32,7 @@ export function need<C extends Capability>(
   feature: string,
 ): NonNullable<Capabilities[C]> {
   const found = engine[capability]
-  if (found === undefined) throw new TelepathineError('ERR_OPTION', `${feature} needs ${providers[capability]}`)
+  if (found === undefined) throw new TelepathineError('ERR_OPTION', `${feature} requires ${providers[capability]}`)
   return found
 }
 

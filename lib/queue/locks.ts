@@ -82,7 +82,7 @@ export class Locks {
         held.signal.throwIfAborted()
         if (lock === undefined) {
           const what = describe(name.slice(name.indexOf(' ') + 1))
-          throw new TelepathineError('ERR_BUSY', `the lock ${what} was not free within ${waitMs} ms`)
+          throw new TelepathineError('ERR_BUSY', `the lock ${what} did not become free within ${waitMs} ms`)
         }
         return await act({ signal: held.signal, token: lock.token })
       } finally {
@@ -147,6 +147,8 @@ function checkName(name: unknown): void {
   if (!isName) throw refuse('lock name', name, `a string of 1 to ${nameBytesMax} bytes`, 'ERR_KEY')
   if (name.isWellFormed()) return
   // Another encoding would let an earlier release hold the same lock at the same time.
-  const cause = `lock name should have no lone surrogate, got ${describe(name)}; such names can be one lock`
+  const cause =
+    `lock name should not contain a lone surrogate, got ${describe(name)}; ` +
+    'different names can map to the same lock'
   warnOnce('lock name', cause, 'ERR_KEY')
 }

@@ -11,8 +11,10 @@ export function warnOfUnknown(service: string, token: string, unknown: string): 
     code: 'ERR_OPTION',
     lost: 'predecessors',
     subject: `after ${service} ${unknown}`,
-    cause: `after of ${describe(service)} has the unknown job ${unknown}, which counts as done for the job ${token}`,
-    remedy: 'name only jobs of this queue whose outcomes are younger than keep',
+    cause:
+      `the after option of ${describe(service)} names the unknown job ${unknown}, which is treated as done for the ` +
+      `job ${token}`,
+    remedy: 'name only jobs in this queue whose outcomes are newer than keep',
   })
 }
 

@@ -94,7 +94,7 @@ export function rateRecord(service: string, known: EngineRecord | undefined, las
 function recordOf(name: string, known: EngineRecord | undefined, fields: readonly unknown[]): EngineRecord {
   const bytes = new Uint8Array(packr.pack([version, ...fields]))
   if (bytes.length <= bytesMax) return { name, revision: known?.revision ?? 0, bytes }
-  const message = `the names of all ${name.slice(1)} must fit into ${bytesMax} bytes, got ${bytes.length}: remove some`
+  const message = `the names of all ${name.slice(1)} must fit in ${bytesMax} bytes, got ${bytes.length}: remove some`
   throw new TelepathineError('ERR_TOO_LARGE', message)
 }
 

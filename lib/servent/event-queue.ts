@@ -62,7 +62,7 @@ export class EventQueue {
   /** Resolves when each event is confirmed or reported, after 10 s at most. */
   async close(): Promise<void> {
     await this.#buffer.flushed(this.#deps.clock, closeMs)
-    this.#giveUp('ERR_TIMEOUT', `did not answer within ${closeMs} ms`)
+    this.#giveUp('ERR_TIMEOUT', `did not respond within ${closeMs} ms`)
   }
 
   async #send(): Promise<void> {

@@ -111,6 +111,6 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
   }
 
   #checkNotRun(what: string): void {
-    if (this.#isRun) throw new TelepathineError('ERR_OPTION', `${what}: this job has run already; distribute another`)
+    if (this.#isRun) throw new TelepathineError('ERR_OPTION', `${what}: this job has already run; distribute another`)
   }
 }

@@ -279,7 +279,7 @@ export class ServentMesh {
           subject: `servent ${peer.name}`,
           cause: `events for the servent at ${peer.name} may be lost`,
           detail: messageOf(error),
-          remedy: 'the event error lists them',
+          remedy: 'the error event lists them',
           lost: 'messages',
           count: events.length,
           isHeard: true,
@@ -335,7 +335,7 @@ export class ServentMesh {
     const isRemoved = kind === 'events' ? this.#removed.get(from) === rest[0] : this.#removed.has(from)
     if (isRemoved) throw new TelepathineError('ERR_DENIED', `${from} was removed`)
     if (kind !== 'events' && from !== this.#port.name && (this.#isRetired || this.#port.stops.isFinishing)) {
-      throw new TelepathineError('ERR_DRAINING', `${this.#port.name} stops`)
+      throw new TelepathineError('ERR_DRAINING', `${this.#port.name} is stopping`)
     }
     switch (kind) {
       case 'work':

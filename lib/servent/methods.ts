@@ -39,7 +39,7 @@ export class Methods<Method extends (...params: never[]) => unknown> {
   /** @throws TelepathineError `ERR_KEY` for an invalid name, `ERR_OPTION` for a value that cannot be invoked */
   expose(name: string, what: Method | MethodTable): void {
     if (typeof name !== 'string' || name === '') {
-      throw refuse('name', name, 'a string that is not empty', 'ERR_KEY')
+      throw refuse('name', name, 'a non-empty string', 'ERR_KEY')
     }
     if (typeof what === 'function') this.#methods.set(name, what)
     else if (typeof what === 'object' && what !== null) this.#exposeTable(name, what, [])

@@ -115,7 +115,7 @@ export class Servent extends EventEmitter {
     if (this.#mesh !== undefined) throw new TelepathineError('ERR_BUSY', 'already listening; call close() first')
     const given = this.#givenPeer
     if (given !== undefined && ![0, given.port].includes(parsePort(port))) {
-      throw redactedError('ERR_PORT', `port must be that of the peer, ${given.port}, got ${port}`)
+      throw redactedError('ERR_PORT', `port must match the peer's port, ${given.port}, got ${port}`)
     }
     const mesh = new ServentMesh(given ?? this.#createTelepathine(port, host), this.#meshHandlers)
     if (callback !== undefined) this.once('listening', callback)
@@ -151,7 +151,7 @@ export class Servent extends EventEmitter {
       return true
     }
     const isNew = this.#mesh.join(seed)
-    if (!isNew) log('%s is connected to %s already', this.id, seed)
+    if (!isNew) log('%s is already connected to %s', this.id, seed)
     return isNew
   }
 
@@ -232,7 +232,7 @@ export class Servent extends EventEmitter {
     })
     if (work === undefined) return worker
     if (this.#workers.has(name)) {
-      throw new TelepathineError('ERR_BUSY', `name must be new, got ${describe(name)}, which has a worker already`)
+      throw new TelepathineError('ERR_BUSY', `name must be unique, got ${describe(name)}, which already has a worker`)
     }
     this.#workers.set(name, worker as unknown as Worker)
     return worker
@@ -372,7 +372,7 @@ export class Servent extends EventEmitter {
       emit: (peer, event, args) => this.#mesh?.emit(peer, encodeEvent(event, args)) ?? false,
       invoke: (peer, method, params, callback) => {
         const request = async (id: string): Promise<unknown> => {
-          if (this.#mesh === undefined) throw new TelepathineError('ERR_STOPPED', 'this servent does not listen')
+          if (this.#mesh === undefined) throw new TelepathineError('ERR_STOPPED', 'this servent is not listening')
           return this.#mesh.invoke(peer, id, method, params)
         }
         return invoke(request, method, params, callback, (error) => this.#report(error))

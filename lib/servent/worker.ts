@@ -45,7 +45,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
   /** @internal */
   constructor(name: string, work: WorkerFunction<A, T> | undefined, deps: WorkerDeps) {
     if (typeof name !== 'string' || name === '') {
-      throw refuse('name', name, 'a string that is not empty', 'ERR_KEY')
+      throw refuse('name', name, 'a non-empty string', 'ERR_KEY')
     }
     if (work !== undefined && typeof work !== 'function') {
       throw refuse('work', work, 'a function')
@@ -106,7 +106,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
   #warnIgnored(): void {
     const worker = `the worker ${describe(this.name)}`
     const remedy = 'call it, or declare no more parameters than the job has'
-    warnOnce(`result of ${worker}`, `${worker} returned a value, but its job waits for the callback: ${remedy}`)
+    warnOnce(`result of ${worker}`, `${worker} returned a value, but its job is waiting for the callback: ${remedy}`)
   }
 }
 

@@ -165,8 +165,8 @@ export class AdapterHub implements PeerObserver {
     this.#port.reporter.report({
       code: 'ERR_PEER_LOST',
       subject: 'Socket.IO gap',
-      cause: `a Socket.IO server has missed packets of another, and has disconnected ${clients} clients`,
-      remedy: 'look for a peer that was cut off, stood still or crashed',
+      cause: `a Socket.IO server missed packets from another server, and disconnected ${clients} clients`,
+      remedy: 'look for a peer that was partitioned, stalled or crashed',
       lost: 'packets',
     })
   }
@@ -248,7 +248,7 @@ export class AdapterHub implements PeerObserver {
     this.#port.reporter.report({
       code: 'ERR_STOPPED',
       subject: 'Socket.IO start',
-      cause: 'this peer was stopped during its start, so its Socket.IO packets have reached no other peer',
+      cause: 'this peer was stopped while starting, so its Socket.IO packets reached no other peer',
       remedy: 'await ready() before stop()',
       lost: 'packets',
     })
@@ -258,8 +258,8 @@ export class AdapterHub implements PeerObserver {
     for (const peer of this.#remotes.values()) {
       if (peer.isAlive) for (const group of peer.servers.values()) this.#leftGroups.add(group)
       if (peer.flushLast() && !(this.#isStopWaiting && peer.hasPackets)) continue
-      const remedy = peer.isAlive ? 'raise the option timeoutMS of stop()' : 'that peer does not answer'
-      const cause = `Socket.IO servers at ${peer.name} may lack the last packets of this stopped peer`
+      const remedy = peer.isAlive ? 'raise the timeoutMS option of stop()' : 'that peer is not responding'
+      const cause = `Socket.IO servers at ${peer.name} may be missing the last packets from this stopped peer`
       this.#port.reporter.report({ code: 'ERR_STOPPED', subject: peer.name, cause, remedy, lost: 'packets' })
     }
     this.#cancelAcknowledge?.()
@@ -323,14 +323,14 @@ export class AdapterHub implements PeerObserver {
     if (!this.#port.isRunning) return
     const frame = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
     const head = readHead(frame)
-    if (head === undefined) return this.#port.rejected(from, 'not a frame of Socket.IO servers', 'protocol')
+    if (head === undefined) return this.#port.rejected(from, 'not a frame of the Socket.IO adapter', 'protocol')
     const peer = this.#greet(from, head.sender)
     this.#renew(peer, head.sender)
     // Ignores a frame from or for an earlier incarnation.
     if (head.sender !== peer.incarnation || (head.receiver !== 0 && head.receiver !== this.#port.incarnation)) return
     peer.acknowledged(head, frame)
     this.#startIfClosed(peer)
-    if (!peer.receive(head, frame)) this.#port.rejected(from, 'malformed frame of Socket.IO servers')
+    if (!peer.receive(head, frame)) this.#port.rejected(from, 'malformed Socket.IO adapter frame')
     this.#cancelAcknowledge ??= this.#port.clock.after(acknowledgeMs, () => {
       this.#cancelAcknowledge = undefined
       for (const each of this.#remotes.values()) each.acknowledge()
@@ -409,7 +409,7 @@ export class AdapterHub implements PeerObserver {
       peer.isListed = true
       this.#discovery.settled(peer)
     } else if (typeof uid !== 'string') {
-      this.#port.rejected(peer.name, 'malformed message of Socket.IO servers')
+      this.#port.rejected(peer.name, 'malformed Socket.IO adapter message')
     } else if (kind === Kind.message) {
       const [first, ...others] = this.#groups.get(peer.servers.get(uid) ?? '')?.local ?? []
       first?.receive(uid, third)
@@ -502,7 +502,7 @@ export class AdapterHub implements PeerObserver {
         code: 'ERR_OVERLOAD',
         subject: peer.name,
         cause: `Socket.IO servers at ${peer.name} are too slow: messages to them were dropped`,
-        remedy: 'send less, or look for a stall of that peer',
+        remedy: 'send less, or look for a stall on that peer',
         lost: 'packets',
       })
       peer.close()

@@ -18,7 +18,7 @@ function sendableFields(name: string, value: unknown): unknown {
   const isSendable = (path: string, part: unknown): boolean => {
     const fault = faultOf({ [name]: { part } })
     if (fault === undefined) return true
-    const message = `fetchSockets() of other servers leaves out socket.${path}, which cannot be sent: ${fault}`
+    const message = `fetchSockets() on other servers omits socket.${path}, which cannot be sent: ${fault}`
     warnOnce(`socket.${path}`, message, 'ERR_VALUE')
     return false
   }

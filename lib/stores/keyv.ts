@@ -142,7 +142,7 @@ class KeyvAdapter implements KeyvStore {
     reportToAll({
       code: 'ERR_TOO_LARGE',
       subject: `large value in ${this.#store.name}`,
-      cause: `a value for the cache ${describe(this.#store.name)} has more than 1 MiB, so its key is deleted`,
+      cause: `a value for the cache ${describe(this.#store.name)} is larger than 1 MiB, so its key is deleted`,
       detail: describe(key),
       remedy: 'split or compress the value',
     })

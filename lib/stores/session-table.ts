@@ -18,7 +18,7 @@ interface KnownSession {
 }
 
 /** Ends an update without a write. */
-const needless = new Error('the stored session stays as it is')
+const needless = new Error('the stored session is unchanged')
 
 /** The sessions of express-session, as JSON texts in a store. */
 export class SessionTable {

@@ -36,7 +36,7 @@ export function sessionStore<Base>(
   options: SessionStoreOptions = {},
 ): Base {
   if (typeof session?.Store !== 'function') {
-    throw refuse('the first argument of sessionStore', session, 'the package express-session')
+    throw refuse('the first argument of sessionStore', session, 'the express-session package')
   }
   const texts = checkStore<string>('sessionStore', store)
   const { lifetimeMS = 86_400_000 } = sessionOptions.read(options)

@@ -78,7 +78,7 @@ const refusalCodes: Readonly<Record<Refusal, ErrorCode>> = {
 
 /** The error that a refused caller gets. */
 export function refusalError(why: Refusal, service: string, peer: string, retryAfterMs: number): CallError {
-  const refused = `${peer} refused the call of ${JSON.stringify(service)}`
+  const refused = `${peer} rejected the call to ${JSON.stringify(service)}`
   switch (why) {
     case Refusal.busy:
       return new CallError('ERR_BUSY', `${refused}: busy, try again in ${retryAfterMs} ms`, { peer, retryAfterMs })
@@ -87,13 +87,13 @@ export function refusalError(why: Refusal, service: string, peer: string, retryA
     case Refusal.denied:
       return new CallError('ERR_DENIED', `${refused}: this caller is denied`, { peer })
     case Refusal.keyReused:
-      return new CallError('ERR_KEY_REUSED', `${refused}: the key was used with another input`, { peer })
+      return new CallError('ERR_KEY_REUSED', `${refused}: the key was used with a different input`, { peer })
     case Refusal.tooLarge:
       return new CallError('ERR_TOO_LARGE', `${refused}: the input exceeds its maxPayloadBytes`, { peer })
     case Refusal.malformed:
       return new CallError('ERR_VALUE', `${refused}: the input cannot be decoded`, { peer })
     case Refusal.expired:
-      return new CallError('ERR_TIMEOUT', `${refused}: it waited too long for its deadline, and was not begun`, {
+      return new CallError('ERR_TIMEOUT', `${refused}: it waited too long to meet its deadline, and was not started`, {
         peer,
       })
     default:

@@ -149,7 +149,7 @@ export function serviceSettings(given: ServeOptions): ServiceSettings {
     throw refuse('onCallerLost', onCallerLost, 'cancel or finish')
   }
   if (input !== undefined && !isStandardSchema(input)) {
-    throw refuse('option input', input, 'a Standard Schema, such as z.object({ … }) of zod 3.24 or later')
+    throw refuse('option input', input, 'a Standard Schema, such as z.object({ … }) from zod 3.24 or later')
   }
   return {
     concurrency: checkInteger('concurrency', options.concurrency ?? 256, 1, slotsMax),
@@ -221,7 +221,7 @@ export function callSettings(options: CallOptions | undefined): CallSettings {
     detached = false,
   } = callOptions.read(options)
   if (probe !== undefined && (target ?? key ?? (select === 'p2c' ? undefined : select)) !== undefined) {
-    throw new TelepathineError('ERR_OPTION', 'probe must be without target, key, and select other than p2c')
+    throw new TelepathineError('ERR_OPTION', 'probe cannot be combined with target, key, or a select other than p2c')
   }
   if (target !== undefined && typeof target !== 'string') throw refuse('target', target, 'the name of a peer')
   if (target !== undefined && typeof select === 'string' && select !== 'all') warnOfIgnored('select', 'with target')
@@ -262,7 +262,11 @@ export function enqueueSettings(given: EnqueueOptions, priorityMax: number, wall
   const options = enqueueOptions.read(given)
   const { key, delay = 0, priority = 0, expiresAt = Infinity } = options
   if (priority !== 0 && priorityMax === 0) {
-    throw refuse('priority', priority, '0, as only a queue in a folder (file:) or on PostgreSQL has priorities')
+    throw refuse(
+      'priority',
+      priority,
+      '0, because only a queue in a directory (file:) or on PostgreSQL supports priorities',
+    )
   }
   if (key !== undefined) nameBytes('key', key, 'ERR_OPTION')
   const after = options.after === undefined || options.after.length === 0 ? undefined : tokens(options.after)
@@ -270,10 +274,11 @@ export function enqueueSettings(given: EnqueueOptions, priorityMax: number, wall
   const replaces = checkFlag('replace', options.replace ?? false)
   if (dedupe !== undefined) {
     nameBytes('dedupe', dedupe, 'ERR_OPTION')
-    if (key !== undefined) throw refuse('key', key, 'left out with dedupe, as a key stays taken after its job')
-    if (after !== undefined) throw refuse('after', after, 'left out with dedupe')
+    if (key !== undefined)
+      throw refuse('key', key, 'omitted with dedupe, because a key stays in use after its job finishes')
+    if (after !== undefined) throw refuse('after', after, 'omitted with dedupe')
   } else if (replaces) {
-    throw refuse('replace', replaces, 'left out without dedupe, which names the job to replace')
+    throw refuse('replace', replaces, 'omitted unless dedupe is set, which identifies the job to replace')
   }
   return {
     key,
@@ -303,7 +308,7 @@ export function scheduleSettings(given: ScheduleOptions, priorityMax: number) {
   const options = scheduleOptions.read(given)
   const { id, timeZone, missed = 'last', overlap = 'allow', expiresAfter = Infinity, ...rest } = options
   if (id !== undefined) nameBytes('id', id, 'ERR_OPTION')
-  if (id?.startsWith('\0') === true) throw refuse('id', id, 'a string that does not begin with NUL')
+  if (id?.startsWith('\0') === true) throw refuse('id', id, 'a string that does not start with NUL')
   checkChoice('missed', missed, missedChoices)
   checkChoice('overlap', overlap, overlapChoices)
   const expiresAfterMs =
@@ -323,7 +328,7 @@ function tokens(after: unknown): readonly string[] {
 
 export function checkRate(perSecond: unknown): number {
   if (typeof perSecond === 'number' && perSecond >= 0.001) return perSecond
-  throw refuse('perSecond', perSecond, 'a number from 0.001, or Infinity')
+  throw refuse('perSecond', perSecond, 'a number of at least 0.001, or Infinity')
 }
 
 /** Checks how the jobs of a name are to begin, as it comes over HTTP. JSON has no Infinity, so null is no limit. */

@@ -32,7 +32,7 @@ const samplesMax = 1_000
 const joinMaxMs = 120_000
 
 /** What the curve of a cluster shows, unless the scenario measures its own. */
-export const membershipTitle = 'Peers that consider each other alive, by time since the start'
+export const membershipTitle = 'Peers that consider each other alive, by time since startup'
 
 /** Settings of a cluster of bare peers. */
 export interface ClusterOptions {
@@ -151,7 +151,7 @@ export class Cluster {
     const forFirst = bootstrapMessage(newPeers.toReversed(), this.#config)
     for (const [i, peer] of this.peers.entries()) {
       peer.transport?.frameArrives(i === 0 ? forFirst : message, nameOf(0))
-      if ((i + 1) % 1_000 === 0) progress(`${i + 1} peers know of all others`)
+      if ((i + 1) % 1_000 === 0) progress(`${i + 1} peers know all others`)
     }
   }
 

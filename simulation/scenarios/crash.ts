@@ -60,7 +60,7 @@ export const crash: Scenario = {
       cluster.world.run(restMs * (0.5 + cluster.random.unit()))
       cluster.start(victim)
       cluster.world.run(restMs)
-      progress(`crash ${i + 1} of ${crashes}: all knew after ${Math.round(detectMs.at(-1) ?? 0)} ms`)
+      progress(`crash ${i + 1} of ${crashes}: detected by all after ${Math.round(detectMs.at(-1) ?? 0)} ms`)
     }
     const untilMs = beganMs + (settings.seconds ?? 0) * 1_000
     while (cluster.nowMs < untilMs) {

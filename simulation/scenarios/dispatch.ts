@@ -50,7 +50,7 @@ const cuts: readonly Partial<Conditions>[] = [
  */
 export const dispatch: Scenario = {
   ...choices.dispatch,
-  chartTitle: 'Calls that have ended, by time since they were made',
+  chartTitle: 'Calls that have finished, by time since they were made',
   chartScale: 'logarithmic',
   async run(settings, progress) {
     const beside = settings.beside === undefined ? undefined : await releaseIn(settings.beside)

@@ -18,7 +18,7 @@ const valueBytes = 100
 /** Measures how long a new peer takes to receive all keys, and the others to discover it. */
 export const join: Scenario = {
   ...choices.join,
-  chartTitle: 'Peers that know a new peer, by time since its start',
+  chartTitle: 'Peers that know a new peer, by time since it started',
   chartScale: 'logarithmic',
   run(settings, progress, onCue) {
     const peers = settings.peers ?? 100

@@ -46,7 +46,7 @@ export const overload: Scenario = {
     while (cluster.nowMs < untilMs) {
       cluster.world.run(Math.min(sampleEveryMs, untilMs - cluster.nowMs))
       stale.push(flood.staleness())
-      const words = `${sum(flood, takenOf)} taken, ${sum(flood, slowedOf)} slowed, ${sum(flood, refusedOf)} refused`
+      const words = `${sum(flood, takenOf)} accepted, ${sum(flood, slowedOf)} slowed, ${sum(flood, refusedOf)} rejected`
       progress(`${Math.round((floodMs - untilMs + cluster.nowMs) / 1_000)} of ${seconds} s: ${words}`)
     }
     const { news, repair } = cluster.sent()

@@ -33,7 +33,7 @@ export const partition: Scenario = {
     const isAlone = (side: readonly BarePeer[]): boolean => side.every((peer) => peer.live().length === side.length - 1)
     const isSplit = cluster.world.runUntil(() => isAlone(one) && isAlone(other), splitMaxMs)
     const splitMs = rounded(cluster.nowMs - partedMs)
-    progress(`parted: all knew after ${splitMs} ms`)
+    progress(`partitioned: detected by all after ${splitMs} ms`)
     cluster.cue({ kind: 'write', keys })
     for (const peer of cluster.peers) {
       for (let key = 0; key < keys; key++) peer.set(`key ${key}`, Uint8Array.of(peer.index & 255, key))

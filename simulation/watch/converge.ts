@@ -234,8 +234,8 @@ class Update {
     const beganMs = (hint?.heartbeat ?? exchange[0] ?? last).sentMs
     const missedMs = Math.min(this.#broadcastEndMs, beganMs)
     const lost = losses.filter(({ sentMs }) => sentMs <= missedMs)
-    let why = lost.length > 0 ? `${counted(lost.length, 'datagram')} to it got lost` : 'no datagram has come'
-    if (lost.length === 1) why += ', and no other came'
+    let why = lost.length > 0 ? `${counted(lost.length, 'datagram')} to it got lost` : 'no datagram has arrived'
+    if (lost.length === 1) why += ', and no other arrived'
     if (this.#arrived.some(({ to, arrivedMs = 0 }) => to === peer && arrivedMs <= missedMs)) {
       why = 'it must first get the earlier entries'
     }
@@ -267,8 +267,8 @@ class Update {
       return `Peer ${from} ${sends} a delta: the missing entries, from ${source}.`
     }
     if (kind === 'delta') return `Anti-entropy: peer ${from} sees the gap, and asks peer ${to} to fill it.`
-    if (answers !== undefined) return `Peer ${from} finds a difference, and answers with its own digest.`
-    return `Peer ${from} sends peer ${to} a digest: how far it knows the logs.`
+    if (answers !== undefined) return `Peer ${from} finds a difference, and responds with its own digest.`
+    return `Peer ${from} sends peer ${to} a digest: its version of each log.`
   }
 }
 

@@ -22,7 +22,7 @@ const risingPhi = 0.6
 
 /** Records the first crash of `crash`. */
 export class CrashRecorder implements Recorder {
-  readonly title = 'How a dead peer is found'
+  readonly title = 'How a dead peer is detected'
   #first: Crash | undefined
   #count = 0
 
@@ -82,7 +82,7 @@ class Crash {
       const phi = this.#phiAt(observer)
       record(phi)
       if (phi < risingPhi) continue
-      this.#take.say('rising', 'No heartbeat comes. Phi measures how unlikely that is, and rises.', [victim.index])
+      this.#take.say('rising', 'No heartbeat arrives. Phi measures how unlikely that is, and rises.', [victim.index])
     }
     world.time.after(sampleMs * 1_000, { run: () => this.#sample() })
   }
@@ -114,7 +114,7 @@ class Crash {
     const take = this.#take
     const { victim, peers } = this.#cue
     const waited = timeOf(take.nowMs - (this.#suspectedMs ?? take.beganMs))
-    const text = `No refutation has come for ${waited}: peer ${peer.index} declares it dead.`
+    const text = `No refutation for ${waited}: peer ${peer.index} declares it dead.`
     if (!take.say('declared', text, [peer.index])) return
     const suspicions = peer.gossip.view
       .membershipMessages(take.nowMs)

@@ -68,7 +68,7 @@ class Join {
     const take = this.#take
     const [broadcast, exchange] = [take.count(states.broadcast), take.count(states.exchange)]
     const who = broadcast + exchange === this.#others ? 'All' : 'Not all'
-    take.conclude(`${who} know the newcomer: ${broadcast} by broadcast, ${exchange} by anti-entropy.`)
+    take.conclude(`${who} know the new peer: ${broadcast} by broadcast, ${exchange} by anti-entropy.`)
     return take.episode(`join 1 of ${joins}`, states, states.unaware)
   }
 
@@ -95,9 +95,9 @@ class Join {
     if (carrier === undefined) return
     take.draw(carrier, isBroadcast ? 'good' : 'warn')
     const { from, sentMs } = carrier
-    if (isBroadcast) take.say('broadcast', `Peer ${from} announces the newcomer by broadcast.`, [from], sentMs)
+    if (isBroadcast) take.say('broadcast', `Peer ${from} announces the new peer by broadcast.`, [from], sentMs)
     else if (from === this.#cue.newcomer.index) {
-      take.explain('known', `The newcomer sends its own log, so peer ${peer} knows it.`, carrier, 'warn')
+      take.explain('known', `The new peer sends its own log, so peer ${peer} knows it.`, carrier, 'warn')
     } else take.explain('repair', `Peer ${peer} learns of it from peer ${from}, by anti-entropy.`, carrier, 'warn')
   }
 }

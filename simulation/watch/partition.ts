@@ -82,7 +82,7 @@ class Partition {
     this.#keysEach = keys
     this.#wroteMs = this.#take.nowMs
     const isSplit = this.#outlooks.every(({ dead, across }) => dead === across)
-    const split = isSplit ? 'Each side holds the other for dead' : 'Some have not noticed yet'
+    const split = isSplit ? 'Each side considers the other dead' : 'Some have not noticed yet'
     this.#take.say('write', `${split}. Every peer sets ${counted(keys, 'key')}.`)
     for (const index of this.#outlooks.keys()) this.#show(index)
   }
@@ -129,7 +129,7 @@ class Partition {
       outlook.suspects.delete(notice.peer)
       outlook.dead++
       this.#deadPairs++
-      take.say('dead', `No refutation comes: peer ${index} declares peer ${other} dead.`, [index, other])
+      take.say('dead', `No refutation arrives: peer ${index} declares peer ${other} dead.`, [index, other])
     } else if (notice.kind === 'peer:start') {
       outlook.dead--
       this.#deadPairs--
@@ -151,7 +151,8 @@ class Partition {
       const text = `Peer ${carrier.from}'s ${nounOf(carrier)} gets through: peer ${index} sees that ${other} is alive.`
       if (this.#take.say('revived', text, [index, other])) this.#take.draw(carrier, 'info', nounOf(carrier))
     }
-    if (this.#deadPairs === 0) this.#take.say('together', 'Newer heartbeats have revived all the dead, at every peer.')
+    if (this.#deadPairs === 0)
+      this.#take.say('together', "Newer heartbeats have revived all dead peers, in every peer's view.")
   }
 
   #copied(carrier: Passage | undefined): void {

@@ -42,7 +42,7 @@ export function checkBandwidth(bandwidth: Bandwidth): Bandwidth {
   for (const name of ['sendBytesPerSecond', 'receiveBytesPerSecond'] as const) {
     const value = bandwidth[name]
     if (value === undefined || (typeof value === 'number' && value >= 1)) continue
-    throw new RangeError(`${name} must be a number from 1, or Infinity, got ${describe(value)}`)
+    throw new RangeError(`${name} must be a number of at least 1, or Infinity, got ${describe(value)}`)
   }
   return bandwidth
 }

@@ -57,11 +57,11 @@ export function checkConditions(conditions: Conditions): Conditions {
   const [least, most] = conditions.latencyMs
   if (!(least >= 0 && most >= least && most < Infinity)) {
     const got = `[${describe(least)}, ${describe(most)}]`
-    throw new RangeError(`latencyMs must be [least, most] with 0 <= least <= most, got ${got}`)
+    throw new RangeError(`latencyMs must be [min, max] with 0 <= min <= max, got ${got}`)
   }
   const { mtu = Infinity } = conditions
   if (mtu !== Infinity && !(Number.isInteger(mtu) && mtu >= mtuMin)) {
-    throw new RangeError(`mtu must be an integer from ${mtuMin}, or Infinity, got ${describe(mtu)}`)
+    throw new RangeError(`mtu must be an integer of at least ${mtuMin}, or Infinity, got ${describe(mtu)}`)
   }
   return conditions
 }

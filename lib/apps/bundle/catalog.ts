@@ -135,7 +135,7 @@ export class Catalog {
       if (this.#spares.size >= sparesMax) this.#spares.clear()
       this.#spares.add(hash)
       this.#download(app, hash, version, signal).then(kept, (error: unknown) => {
-        log('no spare of %s: %s', app, error)
+        log('cannot prefetch a spare copy of %s: %s', app, error)
         if (error instanceof VersionMissing) this.#spares.delete(hash)
       })
     }
@@ -199,7 +199,8 @@ export class Catalog {
     const { app: its, version } = stored.manifest
     if (its !== folder) throw denied(`the manifest must be for app ${folder}, got ${its}`)
     const limit = lowest ?? store.versions(folder)[0]?.manifest.version ?? 0
-    if (version < limit) throw denied(`version ${version} of ${folder} is older than version ${limit}, which is here`)
+    if (version < limit)
+      throw denied(`version ${version} of ${folder} is older than version ${limit}, which this peer already has`)
     await store.unpacked(stored.manifest)
     await store.keep(stored, lowest)
     signal.throwIfAborted()

@@ -110,7 +110,7 @@ export class Distribution {
       await this.#getFromAll(manifest, holders, signal)
     } catch (error) {
       if (!isDenied(error)) throw error
-      log('archive from several peers: %s', error.message)
+      log('download from several peers failed verification: %s', error.message)
       await this.#getFromOne(manifest, holders, error, signal)
     }
   }
@@ -135,7 +135,7 @@ export class Distribution {
       return await this.#work.request<T>(distributionService, ask, { target: peer, signal, timeout: chunkMs })
     } catch (error) {
       if (signal.aborted) throw error
-      log('%s does not send: %s', peer, (error as Error).message)
+      log('download from %s failed: %s', peer, (error as Error).message)
       return undefined
     }
   }
@@ -208,7 +208,7 @@ export class Distribution {
     } catch (error) {
       if (signal.aborted) throw error
       if (isDenied(error) && to.isTooLong) throw error
-      log('%s does not send %s: %s', peer, sha256, (error as Error).message)
+      log('%s failed to send %s: %s', peer, sha256, (error as Error).message)
     } finally {
       cancel()
     }
@@ -227,7 +227,7 @@ export class Distribution {
       const stored = this.#store.all.find(({ manifest }) => manifest.sha256 === ask.sha256)
       if (stored && Number.isSafeInteger(ask.from)) return this.#send(stored.manifest, ask.from)
     }
-    throw new NotNow('this peer does not have it')
+    throw new NotNow('this peer does not have the archive')
   }
 
   async *#send({ sha256, bytes }: Manifest, from: number): AsyncGenerator<Uint8Array> {
@@ -235,10 +235,10 @@ export class Distribution {
     this.#copies.set(sha256, copies)
     const begunAt = this.#clock.now()
     if (copies.active === 0 && begunAt >= copies.restsUntil) copies.sent = 0
-    if (copies.sent >= copiesMax) throw new NotNow('other peers have it as well')
+    if (copies.sent >= copiesMax) throw new NotNow('other peers also have the archive')
     copies.active++
     copies.sent++
-    log('sends %s from byte %d: copy %d, %d at a time', sha256, from, copies.sent, copies.active)
+    log('sending %s from byte %d: copy %d, %d at a time', sha256, from, copies.sent, copies.active)
     let isWhole = false
     try {
       const file = await open(this.#store.archivePath(sha256), 'r')

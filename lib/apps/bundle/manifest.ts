@@ -79,10 +79,11 @@ export class ManifestVerifier {
    */
   check(signed: unknown, now: number): Manifest {
     const { text, signature } = (signed ?? {}) as { text?: unknown; signature?: unknown }
-    if (this.#keys.length === 0) throw denied('this peer accepts no code: it was started without a deploy key')
+    if (this.#keys.length === 0)
+      throw denied('this peer does not accept deployments: it was started without a deploy key')
     const isText = typeof text === 'string' && text.length <= manifestLengthMax
     if (!isText || typeof signature !== 'string' || signature.length > 200) {
-      throw denied('the manifest must be an object with the texts text and signature')
+      throw denied('the manifest must be an object with the string fields text and signature')
     }
     const fault = formatFault('manifest', signed)
     if (fault !== undefined) throw denied(`the manifest ${fault}`)

@@ -56,7 +56,8 @@ export function folderOf(app: string): string {
  */
 export function checkAppName(name: unknown): string {
   if (isAppName(name)) return name
-  const allowed = 'folder/worker, of letters, digits, dot, dash and underscore, neither with a dot in front'
+  const allowed =
+    'folder/worker, using letters, digits, dots, dashes and underscores, with no leading dot in either part'
   throw refuse('app', name, allowed, 'ERR_KEY')
 }
 

@@ -92,13 +92,16 @@ class Staging {
       const what = await stat(real)
       if (what.isDirectory()) {
         if (above.includes(real)) {
-          throw new TelepathineError('ERR_VALUE', `${inner} is a link to a folder around it: it cannot be packed`)
+          throw new TelepathineError(
+            'ERR_VALUE',
+            `${inner} is a link to one of its parent directories: it cannot be packed`,
+          )
         }
         await this.#folder(real, inner, [...above, real])
       } else if (what.isFile()) {
         await this.#file(real, inner, what.size)
       } else {
-        throw new TelepathineError('ERR_VALUE', `${inner} is neither a file nor a folder: it cannot be packed`)
+        throw new TelepathineError('ERR_VALUE', `${inner} is neither a file nor a directory: it cannot be packed`)
       }
     }
     if (isPackage || this.files.length + this.emptyFolders.length > before) return
@@ -127,7 +130,7 @@ class Staging {
 /** The tar reader cuts off long paths with a line break. */
 function archiveFault(path: string): string | undefined {
   const isCutOff = path.includes('\n') && Buffer.byteLength(path) >= 100
-  return isCutOff ? 'has a line break and 100 bytes or more' : undefined
+  return isCutOff ? 'contains a line break and is 100 bytes or longer' : undefined
 }
 
 /** The packages in the `node_modules` of a package, in a pnpm store those beside it, and those that it declares. */

@@ -185,10 +185,10 @@ export class Store {
     const limit = lowest ?? this.versions(app)[0]?.manifest.version ?? 0
     if (version < limit) {
       const rule = `version of ${app} must be at least ${limit}, got ${version}`
-      throw denied(`${rule}: to go back to an older one, deploy with --rollback`)
+      throw denied(`${rule}: to return to an older version, deploy with --rollback`)
     }
     if (this.versions(app).some((each) => each.manifest.version === version && each.hash !== hash)) {
-      throw denied(`version ${version} of ${app} already exists with other contents: deploy a higher one`)
+      throw denied(`version ${version} of ${app} already exists with different contents: deploy a higher version`)
     }
   }
 
@@ -279,7 +279,7 @@ export class Store {
       await this.#tenancy.claim(manifest.sha256)
       if (await this.has(manifest.sha256)) this.#add(versionOf(manifest, signed as SignedManifest))
     } catch (error) {
-      log('%s is ignored: %s', path, error)
+      log('ignoring %s: %s', path, error)
     }
     return sha256
   }
@@ -301,7 +301,7 @@ async function contentOf(path: string): Promise<unknown> {
     if ((await stat(path)).size > 2 * manifestLengthMax) throw new Error('too large')
     return JSON.parse(await readFile(path, 'utf8'))
   } catch (error) {
-    log('%s is ignored: %s', path, error)
+    log('ignoring %s: %s', path, error)
     return undefined
   }
 }
@@ -342,7 +342,7 @@ export class Receiver {
   /** @throws TelepathineError `ERR_DENIED` if size or hash differ from the manifest */
   async finish(): Promise<void> {
     if (this.bytes !== this.#manifest.bytes || this.#hash.digest('hex') !== this.#manifest.sha256) {
-      throw denied('the archive must match its signed manifest: it was changed or cut off in transit')
+      throw denied('the archive must match its signed manifest: it was modified or truncated in transit')
     }
     await this.#file.sync()
     await this.#file.close()

@@ -27,7 +27,7 @@ export async function unpack(archive: string, folder: string, manifest: Manifest
   } catch (error) {
     await unpacking.giveUp(error as Error)
     await rm(folder, { recursive: true, force: true })
-    throw isSystemError(error) ? error : denied(`the archive is refused: ${(error as Error).message}`)
+    throw isSystemError(error) ? error : denied(`the archive was rejected: ${(error as Error).message}`)
   }
 }
 
@@ -102,10 +102,11 @@ class Unpacking extends Writable {
   }
 
   #faultOf(entry: ReadEntry): string | undefined {
-    if (entry.type !== 'File' && entry.type !== 'Directory') return `must be a file or a folder, got a ${entry.type}`
+    if (entry.type !== 'File' && entry.type !== 'Directory') return `must be a file or a directory, got a ${entry.type}`
     const fault = pathFault(entry.type === 'Directory' ? entry.path.replace(/\/$/, '') : entry.path)
     if (fault !== undefined || entry.type === 'Directory') return fault
-    if (++this.#files > this.#manifest.files) return `exceeds the ${this.#manifest.files} files of the manifest`
+    if (++this.#files > this.#manifest.files)
+      return `exceeds the ${this.#manifest.files} files declared in the manifest`
     return undefined
   }
 

@@ -40,7 +40,7 @@ export class News {
     try {
       this.#peer.say('apps:refused', refusal)
     } catch (error) {
-      log('cannot send a refusal: %s', error)
+      log('cannot send a rejection: %s', error)
     }
   }
 

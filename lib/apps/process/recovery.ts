@@ -89,7 +89,7 @@ export class Recovery {
       // another job may have turned out to cause the crash meanwhile
       if (!this.#needsOwn(token)) return cleared
       if (this.#owner.shared().state === 'stopped') throw stopped()
-      if (options.signal.aborted) throw new TelepathineError('ERR_ABORTED', 'the job was given back')
+      if (options.signal.aborted) throw new TelepathineError('ERR_ABORTED', 'the job was returned to the queue')
       return this.#runIn(this.#owner.another(), input, options)
     })
     this.#queue = turn.catch(() => undefined)
@@ -150,7 +150,7 @@ export class Recovery {
 const cleared = Symbol('cleared')
 
 function stopped(): TelepathineError {
-  return new TelepathineError('ERR_DRAINING', 'the app is stopped here')
+  return new TelepathineError('ERR_DRAINING', 'the app is stopped on this peer')
 }
 
 function busy(): TelepathineError {

@@ -56,7 +56,7 @@ async function run(dir: string, options: Options): Promise<void> {
     started.resolve()
     const { name } = peer
     if (options.json) printJSON({ type: 'up', name, services: self.services, pid: process.pid })
-    else print(`${name} serves ${self.services.join(' ')}\n  ask it:  telepathine mapper --seed ${name}`)
+    else print(`${name} serves ${self.services.join(' ')}\n  call it:  telepathine mapper --seed ${name}`)
     await aborted(requested)
   } finally {
     await stopPeer(peer, { grace: graceMs }, forced)

@@ -15,8 +15,8 @@ export function backup(program: Command): void {
     .action(async (from: string, to: string) => {
       const folder = resolve(from)
       if (!existsSync(join(folder, 'data.mdb'))) {
-        const given = from.includes('://') ? `${from}; back a server up with its own tools, such as pg_dump` : folder
-        throw new Error(`queue must be the folder of a queue, got ${given}`)
+        const given = from.includes('://') ? `${from}; back up a server with its own tools, such as pg_dump` : folder
+        throw new Error(`queue must be a queue directory, got ${given}`)
       }
       const { openQueue } = await import('../../work/index.js')
       const queue = await openQueue(pathToFileURL(folder).href)

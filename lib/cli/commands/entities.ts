@@ -37,7 +37,7 @@ export function entities(program: Command): void {
         const path = `/entities/${encodeURIComponent(type)}`
         if (type === '' || key === '') command.error('type and key must not be empty')
         if (key === undefined) {
-          if (options.delete) command.error('--delete needs a key')
+          if (options.delete) command.error('--delete requires a key')
           const query = new URLSearchParams({ limit: String(limit ?? 100), ...(from !== undefined && { from }) })
           const page = (await client.ask(`${path}?${String(query)}`)) as EntityKeys
           if (json) return printJSON(page)

@@ -59,7 +59,7 @@ async function run(options: Options): Promise<void> {
   }
   try {
     await waitForAgents(self, requested)
-    if (isTerminal) output.write(`${peer.name}, agents in reach:\n${tableOf(self)}`)
+    if (isTerminal) output.write(`${peer.name}, reachable agents:\n${tableOf(self)}`)
     const shell = runShell(self, { input, output, isTerminal, history: options.history, unserved })
     await Promise.race([shell, aborted(requested)])
     if (isTerminal) await Promise.race([self.stop(), aborted(abandoned)])

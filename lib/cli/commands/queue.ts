@@ -87,7 +87,8 @@ export function queue(program: Command): void {
       const client = clientFor(address, options)
       const { retry, discard, outcome, job, json } = options
       if (options.discardAll) return discardAll(address, name, options)
-      if ((options.before ?? options.dryRun) !== undefined) throw new Error('--before and --dry-run need --discard-all')
+      if ((options.before ?? options.dryRun) !== undefined)
+        throw new Error('--before and --dry-run require --discard-all')
       if (name !== undefined && (job ?? retry ?? discard ?? outcome) !== undefined) {
         warn('the job name has no effect with a token, which identifies the job')
       }
@@ -110,7 +111,7 @@ export function queue(program: Command): void {
         return json ? printJSON(value ?? null) : printValue(value ?? null)
       }
       const { state, from, pause, resume, perSecond } = options
-      if (from !== undefined && state === undefined) throw new Error('--from needs --state')
+      if (from !== undefined && state === undefined) throw new Error('--from requires --state')
       const isChange = (pause ?? resume ?? perSecond) !== undefined
       if (name === undefined) {
         if (isChange || state !== undefined) throw new Error('missing job name; add it after <host:port>')
@@ -149,7 +150,7 @@ async function isOld(client: PeerClient): Promise<boolean> {
 }
 
 function tooOld({ name }: PeerClient, what: string): string {
-  return `the peer ${name} is too old for ${what}; ask a peer of a release after 1.3.0`
+  return `the peer ${name} is too old for ${what}; use a peer with a release later than 1.3.0`
 }
 
 async function needOnCall(client: PeerClient, what: string): Promise<void> {
@@ -212,5 +213,5 @@ async function discardAll(address: PeerAddress, name: string | undefined, option
 function rate(text: string): number {
   const perSecond = Number(text)
   if (perSecond > 0) return perSecond
-  throw new InvalidArgumentError('It must be a number above 0, or Infinity.')
+  throw new InvalidArgumentError('It must be a number greater than 0, or Infinity.')
 }

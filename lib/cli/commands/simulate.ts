@@ -77,7 +77,7 @@ export function simulate(program: Command): void {
 
 async function runHere(request: Request): Promise<number> {
   if (request.play !== undefined && process.stderr.isTTY)
-    process.stderr.write('Recording the run; it plays next. Ctrl-C cancels.\n')
+    process.stderr.write('Recording the run before playing it. Press Ctrl-C to cancel.\n')
   const isWell = await run(request, {
     print: (line) => void process.stdout.write(`${line}\n`),
     log: (line) => void process.stderr.write(`${line}\n`),
@@ -109,7 +109,7 @@ function requestOf(command: Command, scenario: string, options: Options): Reques
   const known = choices.find(({ name }) => name === scenario)?.options ?? []
   for (const name of Object.keys(options)) {
     if (!(name in special) || known.includes(name)) continue
-    command.error(`error: ${scenario} has no option '--${name}'; it is for ${scenariosWith(name)}`)
+    command.error(`error: ${scenario} has no option '--${name}'; it applies to ${scenariosWith(name)}`)
   }
   if (options.watch && options.json) command.error('error: --watch cannot be combined with --json')
   const settings = {
@@ -157,7 +157,7 @@ function whole(least: number): (text: string) => number {
 
 function packageFolder(text: string): string {
   if (existsSync(join(text, 'dist/lib/index.js'))) return text
-  throw new InvalidArgumentError('It must be the folder of a built package.')
+  throw new InvalidArgumentError('It must be the directory of a built package.')
 }
 
 function share(text: string): number {

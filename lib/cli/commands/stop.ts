@@ -24,6 +24,6 @@ export function stop(program: Command): void {
       const rollout = await follow(client, app, order, 'stopped', timeoutMs, new Progress(), interruption())
       if (options.json) printJSON(rollout)
       else summarize(rollout, 'stopped')
-      if (!rollout.complete) throw new Error(`${app} is not stopped everywhere`)
+      if (!rollout.complete) throw new Error(`${app} has not stopped on all peers`)
     })
 }

@@ -66,6 +66,6 @@ export function appName(text: string, hint = ''): string {
   const parts = path.split('/').filter((part) => part !== '' && part !== '.')
   const name = parts.slice(-2).join('/')
   if (/^[\w-][\w.-]*\/[\w-][\w.-]*$/.test(name)) return name
-  const rule = "apps/<folder>/<worker>, each of a-z, A-Z, 0-9, '-', '_' and '.'"
+  const rule = "apps/<folder>/<worker>, using only a-z, A-Z, 0-9, '-', '_' and '.'"
   throw new InvalidArgumentError(`app must be ${rule}, got ${JSON.stringify(text)}${hint}`)
 }

@@ -169,9 +169,9 @@ export class PeerClient {
     const { code } = error as NodeJS.ErrnoException
     const { name } = this
     if (code === 'ECONNREFUSED') {
-      return new Error(`no peer listens at ${name}: start one with telepathine peer ${name}`, { cause: error })
+      return new Error(`no peer is listening at ${name}: start one with telepathine peer ${name}`, { cause: error })
     }
-    if (code === 'ENOTFOUND') return new Error(`there is no host ${this.#address.host}`, { cause: error })
+    if (code === 'ENOTFOUND') return new Error(`host ${this.#address.host} was not found`, { cause: error })
     if (code === 'ECONNRESET') {
       return new Error(`${name} closed the connection: the peer has stopped or does not serve HTTP`, { cause: error })
     }
@@ -197,7 +197,7 @@ async function textOf(answer: IncomingMessage): Promise<string> {
   let bytes = 0
   for await (const chunk of answer as AsyncIterable<Buffer>) {
     bytes += chunk.length
-    if (bytes > answerBytesMax) throw new Error(`the answer must have at most ${answerBytesMax} bytes`)
+    if (bytes > answerBytesMax) throw new Error(`the response must be at most ${answerBytesMax} bytes`)
     chunks.push(chunk)
   }
   return Buffer.concat(chunks).toString('utf8')

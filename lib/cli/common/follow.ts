@@ -36,7 +36,7 @@ export function followCommand(program: Command, { name, description, of, show }:
           if (await waitForReader(interrupted)) hasWaited = true
           if (line.type === 'end') throw new Error(`${client.name} has stopped`)
           if (line.type === 'missed') {
-            warn(`${String(line['count'])} missed, because this command reads too slowly`)
+            warn(`missed ${String(line['count'])}, because this command is reading too slowly`)
             if (hasWaited) process.exitCode = 1
             continue
           }

@@ -60,7 +60,7 @@ const rules: Readonly<Record<string, readonly Rule[]>> = {
   simulate: [
     {
       options: ['--latency'],
-      when: 'in this scenario, which draws its own latencies',
+      when: 'in this scenario, which generates its own latencies',
       holds: (_, [scenario = '']) => ['chaos', 'signed', 'maps'].includes(scenario),
     },
   ],

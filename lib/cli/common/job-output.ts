@@ -58,7 +58,7 @@ export function printFinished({ jobs, next, among }: FinishedRows): void {
   })
   printTable(['TOKEN', 'AGE', 'STATE', 'ATTEMPTS', 'WORKER', 'OUTCOME'], rows)
   if (next !== undefined) print(plain(`more: --from ${next}`))
-  warn(`this list covers the newest ${among} outcomes of all names`)
+  warn(`this list covers only the newest ${among} outcomes across all job names`)
 }
 
 /** Only the table goes to stdout, from which scripts take the tokens. */
@@ -77,7 +77,7 @@ export function printDead(letters: readonly JobRow[]): void {
   const [first] = letters
   const stack = first && stackOf(first)
   if (first === undefined || stack === undefined) return
-  warn(`the stack of ${first.token}; --job <token> shows that of any job:`)
+  warn(`stack trace of ${first.token} (use --job <token> for any other job):`)
   process.stderr.write(`${stack}\n`)
 }
 
@@ -87,7 +87,7 @@ export function printJob(job: JobStatusRow): void {
   const fields = {
     token,
     name,
-    state: state === 'unknown' ? 'unknown: RabbitMQ cannot look up a job that waits' : state,
+    state: state === 'unknown' ? 'unknown: RabbitMQ cannot look up waiting jobs' : state,
     attempts: attempts === undefined || attemptsMax === undefined ? attempts : `${attempts} of ${attemptsMax}`,
     key,
     from,
@@ -117,7 +117,7 @@ function errorOf({ error }: Partial<JobRow>): string | undefined {
 /** Each line is indented, so that an error's message cannot pose as a field. */
 function stackOf({ error }: Partial<JobRow>): string | undefined {
   if (error?.code !== 'ERR_HANDLER') return undefined
-  const stack = error.stack ?? "not stored: see the worker's logger, or give its Dispatcher the option stacks"
+  const stack = error.stack ?? "not stored: see the worker's logger, or set the stacks option on its Dispatcher"
   return escapedLines(stack).replaceAll(/^/gm, '  ')
 }
 

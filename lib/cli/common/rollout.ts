@@ -11,7 +11,7 @@ const pollMs = 150
 const settleMs = 1_000
 /** Time for the last poll, which begins just after the timeout. */
 const lastPollMs = 1_000
-const hint = 'the peers continue without this command'
+const hint = 'the peers will continue without this command'
 
 /** Final status of an app on one peer. */
 export interface Outcome {
@@ -64,7 +64,7 @@ export async function follow(
     const info = (await client.ask(`/apps/${app}`, { signal }).catch((cause: unknown) => {
       progress.clear()
       if (!signal.aborted) throw cause
-      const why = overdue.aborted ? `${timedOut}: ${client.name} does not respond` : 'interrupted'
+      const why = overdue.aborted ? `${timedOut}: ${client.name} is not responding` : 'interrupted'
       throw new Error(`${why}; ${hint}`, { cause })
     })) as AppInfo
     if (info.want.order !== order)
@@ -99,7 +99,7 @@ export function summarize({ app, peers, complete }: Rollout, wanted: 'running' |
   const rows = Object.entries(peers).toSorted(([a], [b]) => (a < b ? -1 : 1))
   for (const [peer, { state, version, error }] of rows) {
     const which = version === undefined || state !== 'running' ? '' : ` version ${version}`
-    const stays = version === undefined || state !== 'failed' ? '' : `; version ${version} stays`
+    const stays = version === undefined || state !== 'failed' ? '' : `; keeping version ${version}`
     print(plain(`${peer}  ${state}${which}${error === undefined ? '' : `: ${error}`}${stays}`))
   }
   for (const notice of new Set(rows.map(([, each]) => each.notice))) if (notice) print(plain(`${app}: ${notice}`))

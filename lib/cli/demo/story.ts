@@ -47,11 +47,11 @@ async function start(cluster: Cluster, screen: Screen): Promise<void> {
   for (const peer of others) peer.order({ do: 'start', port: 0, seeds: [first.name] })
   const started = await everyone(cluster.peers, 'has started', (report) => report.what === 'started', begun, startMs)
   const up = last(started)
-  screen.step(up - begun, 'start', `${peerCount} peers, each with the address of peer 1 only`)
+  screen.step(up - begun, 'start', `${peerCount} peers, each given only the address of peer 1`)
   for (const peer of cluster.peers) screen.more(`peer ${peer.number} is ${peer.name}, process ${peer.pid}`)
   const met = await everyone(cluster.peers, `${peerCount - 1} others are known`, knowsAll, begun, stepMs)
   const ms = Math.max(0, last(met) - up)
-  screen.step(ms, 'meet', `every peer knows the ${peerCount - 1} others, from the start of the last`)
+  screen.step(ms, 'meet', `every peer knows the ${peerCount - 1} others, timed from the last peer's start`)
 }
 
 async function set(cluster: Cluster, screen: Screen): Promise<void> {
@@ -80,7 +80,7 @@ async function expire(cluster: Cluster, screen: Screen): Promise<void> {
   const ended = about('expired', fourth, 'lease')
   const gone = await everyone(cluster.peers, 'lease has expired', ended, begun, leaseMs + stepMs)
   const all = numbers(cluster.peers)
-  screen.step(last(gone) - begun, 'expire', `peer 4 set lease for ${leaseMs} ms; its end seen by ${all}`)
+  screen.step(last(gone) - begun, 'expire', `peer 4 set lease for ${leaseMs} ms; expiry seen by ${all}`)
 }
 
 async function remove(cluster: Cluster, screen: Screen): Promise<void> {
@@ -119,23 +119,23 @@ async function killAtWork(cluster: Cluster, screen: Screen, victim: PeerProcess,
   const { at, tally } = await counted(caller, begun)
   if (tally.primes !== primes) throw new Error(`the second count must find ${primes} primes, got ${tally.primes}`)
   const retried = `${tally.retried} retried on another peer`
-  screen.step(at - killed, 'carry on', `all calls answered, ${retried}; again ${primes.toLocaleString('en')} primes`)
+  screen.step(at - killed, 'carry on', `all calls completed, ${retried}; again ${primes.toLocaleString('en')} primes`)
   showAnswers(screen, workers, tally)
 }
 
 /** Waits for the result of the order `count`. */
 async function counted(caller: PeerProcess, since: number): Promise<{ at: number; tally: Tally }> {
   const hasEnded = ({ what }: Report): boolean => what === 'counted' || what === 'failed'
-  const [ended] = await everyone([caller], 'all calls are answered', hasEnded, since, countMs)
+  const [ended] = await everyone([caller], 'all calls have completed', hasEnded, since, countMs)
   const report = ended as Extract<Report, { what: 'counted' | 'failed' }>
-  if (report.what === 'failed') throw new Error(`a call of peer ${caller.number} failed: ${report.message}`)
+  if (report.what === 'failed') throw new Error(`a call from peer ${caller.number} failed: ${report.message}`)
   return report
 }
 
 function showAnswers(screen: Screen, workers: readonly PeerProcess[], { answers }: Tally): void {
   for (const { number, name, isRunning } of workers) {
     const calls = answers[name] ?? 0
-    screen.more(`peer ${number} ${'■'.repeat(calls)} ${calls} answered${isRunning ? '' : ', then killed'}`)
+    screen.more(`peer ${number} ${'■'.repeat(calls)} ${calls} completed${isRunning ? '' : ', then killed'}`)
   }
 }
 
@@ -154,7 +154,7 @@ async function comeBack(cluster: Cluster, screen: Screen, victim: PeerProcess): 
   await everyone([again], `${peerCount - 1} others are known`, knowsAll, begun, stepMs)
   const what = `peer ${again.number} is back as process ${again.pid}`
   screen.step(Math.max(0, last(back) - up), 'return', `${what}; seen by ${numbers(survivors)}`)
-  screen.step(Math.max(0, last(caughtUp) - up), 'catch up', `it knows readme again, which peer 2 had set before`)
+  screen.step(Math.max(0, last(caughtUp) - up), 'catch up', 'it has recovered readme, which peer 2 set earlier')
 }
 
 /** Prints how to join the cluster, and the peers that join or leave. */
@@ -164,7 +164,7 @@ function invite(cluster: Cluster, screen: Screen): void {
   const isSource = import.meta.url.endsWith('.ts')
   const node = isSource ? 'node --import tsx' : 'node'
   const door = isSource ? './lib/index.js' : 'telepathine'
-  screen.line('\nThe cluster runs until Ctrl-C. To join it from another terminal, in this folder:\n')
+  screen.line('\nThe cluster runs until Ctrl-C. To join it from another terminal, in this directory:\n')
   const program = `import { Telepathine } from '${door}'; ${join}.on('set', console.log).start()`
   screen.line(`  ${node} --input-type=module -e "${program}"\n`)
   screen.line(`From your own program: ${join}.start()`)

@@ -100,5 +100,5 @@ export function tableOf(mapper: Mapper): string {
     // texts of agents can contain control characters
     return `${plain(`${identity}  ${inspect(status, { breakLength: Infinity })}  ${services.join(' ')}${marks}`)}\n`
   })
-  return lines.length === 0 ? 'no agent in reach\n' : lines.join('')
+  return lines.length === 0 ? 'no reachable agents\n' : lines.join('')
 }

@@ -15,7 +15,9 @@ export interface Call {
 export function parseCall(line: string): Call {
   const [, name, list] = /^(?:nc\s*\.\s*)?([A-Za-z]\w*)\s*(?:\((.*)\))?\s*;?$/s.exec(line.trim()) ?? []
   if (name === undefined) {
-    throw new Error(`a line must be a name with literals, as in showchannel('A'), got ${JSON.stringify(line)}`)
+    throw new Error(
+      `a line must be a function call with literal arguments, such as showchannel('A'), got ${JSON.stringify(line)}`,
+    )
   }
   if (list === undefined) return { name, values: undefined }
   try {

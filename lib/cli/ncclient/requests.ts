@@ -55,7 +55,7 @@ export class Requests {
       }
       const timer = setTimeout(() => {
         this.#agent.removeListener(`${event}-response`, heard)
-        reject(new Error(`${request}: no answer within ${answerMs / 1_000} s; is startcontrol set?`))
+        reject(new Error(`${request}: no response within ${answerMs / 1_000} s; is startcontrol set?`))
       }, answerMs)
       this.#agent.once(`${event}-response`, heard)
       this.#agent.emit(event, data)

@@ -88,7 +88,7 @@ export class Shell {
     if (line === '.lc') return ['nc', ...this.#names].map((name) => ` - ${name}`).join('\n')
     if (line === '.help') {
       const usages = Object.values(this.#requests.functions).map(({ usage }) => usage)
-      return [...usages, '.lc    list the functions', '.exit  end the shell'].join('\n')
+      return [...usages, '.lc    list the functions', '.exit  exit the shell'].join('\n')
     }
     throw new Error(`command must be one of ${dotCommands.join(', ')}, got ${line}`)
   }

@@ -32,7 +32,7 @@ export class Feed {
       maxPayload: messageBytesMax,
       perMessageDeflate: false,
     })
-    this.#timer = setTimeout(() => this.#end(`${this.#name} does not answer within ${answerTimeout} s`), connectMs)
+    this.#timer = setTimeout(() => this.#end(`${this.#name} did not respond within ${answerTimeout} s`), connectMs)
     this.#socket.on('open', () => {
       this.#socket.send(JSON.stringify({ type: 'hello', version: liveVersion, want: { stream: {} } }))
     })
@@ -55,7 +55,7 @@ export class Feed {
     try {
       message = JSON.parse(text) as LiveMessage
     } catch {
-      return this.#end(`messages of ${this.#name} must be JSON`)
+      return this.#end(`messages from ${this.#name} must be JSON`)
     }
     clearTimeout(this.#timer)
     this.#owner.message(message)
@@ -69,7 +69,7 @@ export class Feed {
 
   #explain({ code, message }: NodeJS.ErrnoException): string {
     if (code === 'ECONNREFUSED') {
-      return `no peer listens at ${this.#name}: start one with telepathine peer ${this.#name}`
+      return `no peer is listening at ${this.#name}: start one with telepathine peer ${this.#name}`
     }
     return `${this.#name}: ${message}`
   }
@@ -81,7 +81,7 @@ export class Feed {
 
   #explainClose(code: number): string {
     if (code === LiveClose.unauthorized) return this.#explainStatus(401)
-    if (code === LiveClose.version) return `${this.#name} has another version of the live feed`
+    if (code === LiveClose.version) return `${this.#name} uses a different version of the live feed`
     if (code === LiveClose.slow) return `${this.#name} closed the connection: this terminal is too slow`
     return `${this.#name} has stopped`
   }

@@ -104,7 +104,7 @@ function headOf({ mirror, note }: Scene): Line[] {
     ],
     [
       { text: 'hears', look: 'dim' },
-      { text: `  ${sample('arrivals') ?? 0} keys/s, half of them after ${lag('lag50')}, 99 % after ${lag('lag99')}` },
+      { text: `  ${sample('arrivals') ?? 0} keys/s, median lag ${lag('lag50')}, p99 ${lag('lag99')}` },
     ],
   ]
 }

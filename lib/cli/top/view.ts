@@ -111,7 +111,7 @@ export class LiveView {
 
   #lost(error: Error): void {
     if (this.#mirror.self === undefined) return this.#end(error)
-    this.#note = { text: `lost: ${error.message}; trying again`, look: 'bad' }
+    this.#note = { text: `connection lost: ${error.message}; retrying`, look: 'bad' }
     this.#draw()
     this.#retry = setTimeout(() => this.#connect(), retryMs)
   }

@@ -94,6 +94,6 @@ function footerOf(realMs: number, isPaused: boolean): Line {
     { text: `${'─'.repeat(progressColumns - done)}  `, look: 'dim' },
     isPaused
       ? { text: 'paused; press space to continue', look: 'warn' }
-      : { text: 'space pauses, q ends', look: 'dim' },
+      : { text: 'space pauses, q quits', look: 'dim' },
   ]
 }

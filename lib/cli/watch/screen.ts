@@ -75,7 +75,7 @@ function gridOf({ film, atMs, caption, columns }: Shot, states: readonly CellSta
   const isCut = atMs < (film.healedMs ?? 0)
   const rule = (isCut ? ' ══ network cut ' : ' ·· healed ').padEnd(Math.min(room, 70), isCut ? '═' : '·')
   const lines = blocks.reduce((above, block) => [...above, [{ text: rule, look: isCut ? 'bad' : 'dim' }], ...block])
-  return every === 1 ? lines : [...lines, [{ text: ` each cell stands for ${every} peers`, look: 'dim' }]]
+  return every === 1 ? lines : [...lines, [{ text: ` each cell represents ${every} peers`, look: 'dim' }]]
 }
 
 function chunks<T>(items: readonly T[], size: number): T[][] {

@@ -47,7 +47,7 @@ export function prepare(value: unknown, bytesMax: number): unknown {
 }
 
 export function tooLarge(bytes: number | string, bytesMax: number): TelepathineError {
-  return new TelepathineError('ERR_TOO_LARGE', `value takes ${bytes} bytes, allowed are ${bytesMax}`)
+  return new TelepathineError('ERR_TOO_LARGE', `value is ${bytes} bytes, but the limit is ${bytesMax}`)
 }
 
 class Preparation {
@@ -213,7 +213,7 @@ class Preparation {
 
   #checkDepth(depth: number): void {
     if (depth <= depthMax && this.#path.length <= pathMax) return
-    throw this.#refuse(`nested deeper than ${depthMax} levels (a Map takes 3, a Set or Error 2), or refers to itself`)
+    throw this.#refuse(`nested deeper than ${depthMax} levels (a Map uses 3, a Set or Error 2), or circular`)
   }
 
   #count(bytes: number): void {
@@ -226,7 +226,7 @@ class Preparation {
 
   #refuse(what: string): TelepathineError {
     const where = this.#path.slice(0, 8).join('.') + (this.#path.length > 8 ? '…' : '')
-    return new TelepathineError('ERR_VALUE', `value cannot be serialised: ${what}${where ? ` at ${where}` : ''}`)
+    return new TelepathineError('ERR_VALUE', `value cannot be serialized: ${what}${where ? ` at ${where}` : ''}`)
   }
 }
 

@@ -42,7 +42,7 @@ export function asMeant(text: string, noted: (line: number, note: string) => voi
     const isRounded = /^-?[1-9]\d{15,}$/.test(found) && String(Number(found)) !== found
     if (!isRounded && !hasBareBackslash(found, name)) return found
     if (sharedName.test(name)) {
-      const why = isRounded ? 'an integer without quotes is rounded' : 'a single backslash begins an escape'
+      const why = isRounded ? 'an unquoted integer is rounded' : 'a single backslash starts an escape sequence'
       note(at, `${name} is not read as written, because ${why}; if you correct it, do so on all peers`)
       return found
     }
@@ -50,7 +50,7 @@ export function asMeant(text: string, noted: (line: number, note: string) => voi
       note(at, 'an integer with too many digits for a number is read as a string; put it in quotes')
       return `"${found}"`
     }
-    note(at, String.raw`a single backslash is read as itself; write \\ for it, as JSON requires`)
+    note(at, String.raw`a single backslash is read literally; write it as \\, as JSON requires`)
     // a path on a server begins with two
     const doubled = found.replace(/^(["'])\\\\(?=[\w.-]+\\[^\\])/, String.raw`$1\\\\`)
     return doubled.replace(escape, (each) => (plainEscape.test(each) ? each : `\\${each}`))

@@ -33,7 +33,7 @@ export async function readSettings(path: string, part = (content: unknown): unkn
 
 function parse(given: string, path: string): unknown {
   const text = asMeant(given, (line, note) => warnOnce(`${path} ${note}`, `${path}, line ${line}: ${note}`))
-  if (text.trim() === '') throw redactedError('ERR_OPTION', `${path} must hold an object, got nothing`)
+  if (text.trim() === '') throw redactedError('ERR_OPTION', `${path} must contain an object, got nothing`)
   try {
     return JSON.parse(text)
   } catch {
@@ -53,6 +53,6 @@ function notUTF8(bytes: Buffer, path: string): string {
   const before = bytes.toString().split('\uFFFD', 1)[0] ?? ''
   const line = before.split(/\r\n?|\n/).length
   const byte = bytes[Buffer.byteLength(before)]?.toString(16).toUpperCase()
-  const given = `got byte 0x${byte} in line ${line}`
+  const given = `got byte 0x${byte} on line ${line}`
   return `${path} must be UTF-8, ${given}: save it as UTF-8`
 }

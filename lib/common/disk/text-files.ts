@@ -54,7 +54,7 @@ export async function readBytes(path: string): Promise<Buffer> {
   for await (const chunk of createReadStream(path, { end: bytesMax }) as AsyncIterable<Buffer>) chunks.push(chunk)
   const bytes = Buffer.concat(chunks)
   if (bytes.length <= bytesMax) return bytes
-  throw redactedError('ERR_OPTION', `${path} must have at most ${bytesMax} bytes`)
+  throw redactedError('ERR_OPTION', `${path} must be at most ${bytesMax} bytes`)
 }
 
 /** Decodes UTF-16; undefined for other bytes. Such a text begins with a byte-order mark or an ASCII character. */

@@ -21,7 +21,7 @@ export function checkMoment(name: string, value: unknown, wall: number, code: Er
 /** As {@link checkMoment}, for an argument where a release took any number. A small one has passed, with a warning. */
 export function tolerateMoment(name: string, value: unknown, wall: number, code: ErrorCode): number {
   if (typeof value !== 'number' || Number.isNaN(value)) return checkMoment(name, value, wall, code)
-  if (!isMoment(value, wall)) warnOnce(`${code} ${name}`, `${momentRule(name, value)}. This time has passed`, code)
+  if (!isMoment(value, wall)) warnOnce(`${code} ${name}`, `${momentRule(name, value)}. This time is in the past`, code)
   return value
 }
 
@@ -52,8 +52,11 @@ function parseISO(text: string): number {
  */
 export function checkDuration(name: string, value: unknown, code: ErrorCode): number {
   if (typeof value === 'number' && value >= 0 && !looksLikeMoment(value)) return value
-  const hint = looksLikeMoment(value) ? ', which is a moment' : ''
-  throw new TelepathineError(code, `${name} must be a duration in milliseconds from 0, got ${describe(value)}${hint}`)
+  const hint = looksLikeMoment(value) ? ', which is a point in time' : ''
+  throw new TelepathineError(
+    code,
+    `${name} must be a non-negative duration in milliseconds, got ${describe(value)}${hint}`,
+  )
 }
 
 /** As {@link checkDuration}, for an argument where a release took any length. Years cause a warning. */
@@ -71,7 +74,7 @@ export function coerceDuration(name: string, value: unknown): unknown {
   if (typeof value === 'number' || typeof value === 'symbol') return value
   const ms = Number(value)
   if (!(ms >= 0)) return value
-  warnOnce(`type of ${name}`, `${name} must be a number, got ${describe(value)}; it counts as ${ms}`)
+  warnOnce(`type of ${name}`, `${name} must be a number, got ${describe(value)}; it is treated as ${ms}`)
   return ms
 }
 
@@ -84,6 +87,6 @@ function looksLikeMoment(duration: unknown): duration is number {
 }
 
 function momentRule(name: string, value: unknown): string {
-  const example = 'for a minute from now pass Date.now() + 60_000'
+  const example = 'for a minute from now, pass Date.now() + 60_000'
   return `${name} must be unix time in milliseconds, got ${describe(value)}; ${example}`
 }

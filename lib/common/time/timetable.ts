@@ -56,7 +56,7 @@ async function cronOf(written: string, timeZone: string, wall: number): Promise<
   } catch (cause) {
     throw refuse('schedule', written, `a cron expression (${(cause as Error).message})`, 'ERR_OPTION', { cause })
   }
-  if (anyTime === undefined) throw refuse('schedule', written, 'a cron expression that matches a day of the calendar')
+  if (anyTime === undefined) throw refuse('schedule', written, 'a cron expression that matches an existing date')
   return when
 }
 

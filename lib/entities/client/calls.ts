@@ -61,7 +61,7 @@ export class Calls {
     }
     if (caller.state === 'stopped') throw new TelepathineError('ERR_STOPPED', this.stoppedMessage)
     if (port.isRunning) return
-    throw new TelepathineError('ERR_STOPPED', `${port.peer.name} does not run: start() it and wait for ready()`)
+    throw new TelepathineError('ERR_STOPPED', `${port.peer.name} is not running: call start() and wait for ready()`)
   }
 
   get stoppedMessage(): string {
@@ -87,11 +87,14 @@ export class Calls {
       !placement.hasHost &&
       !(currentHandler() instanceof Turn)
     ) {
-      throw new CallError('ERR_STOPPED', `${placement.lastResort} stops, and no other peer hosts ${this.#deps.type}`)
+      throw new CallError(
+        'ERR_STOPPED',
+        `${placement.lastResort} is stopping, and no other peer hosts ${this.#deps.type}`,
+      )
     }
     if (!this.#pending.hasRoom(key, 1)) {
       const share = `${this.#pending.amountOf(key)} of them for ${labelOf(this.#deps.type, key)}`
-      throw new CallError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.pending} calls under way, ${share}`)
+      throw new CallError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.pending} calls in flight, ${share}`)
     }
     const parent = detached ? undefined : currentHandler()
     const chain = parent instanceof Turn ? [...parent.chain, (parent.id ??= this.#deps.newId())] : undefined
@@ -122,7 +125,7 @@ export class Calls {
           request = EncodedValue.of(earlier.with(1, token), maxPayloadBytes)
         }
         const timeout = dueAt - now
-        if (timeout <= 0) throw new CallError('ERR_TIMEOUT', 'the call timed out before it was begun')
+        if (timeout <= 0) throw new CallError('ERR_TIMEOUT', 'the call timed out before it started')
         let reply: Reply
         try {
           const options = { target: route.peer, select, timeout, signal, detached }

@@ -46,7 +46,7 @@ export class Listener<Event> implements EntityEvents<Event> {
     const ready = deferred()
     void first.then((stream) => {
       if (stream !== undefined) ready.resolve()
-      else ready.reject(this.#error ?? new CallError('ERR_STOPPED', 'the listener has ended before it was connected'))
+      else ready.reject(this.#error ?? new CallError('ERR_STOPPED', 'the listener was closed before it connected'))
     })
     // most programs never await `ready`, so its rejection must not count as unhandled
     ready.promise.catch(() => undefined)

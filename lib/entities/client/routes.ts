@@ -65,7 +65,7 @@ export class Routes {
     this.#type = type
     this.#placement = placement
     this.#deadlines = new Deadlines(port.clock, (waiter) => {
-      waiter.fail('ERR_TIMEOUT', `the call timed out before it was begun: ${this.#whyNoOwner()}`)
+      waiter.fail('ERR_TIMEOUT', `the call timed out before it started: ${this.#whyNoOwner()}`)
     })
   }
 
@@ -127,9 +127,9 @@ export class Routes {
   }
 
   #whyNoOwner(): string {
-    if (this.#placement.hasHost) return `no owner was reached for this entity of ${this.#type}`
+    if (this.#placement.hasHost) return `could not reach an owner for this entity of ${this.#type}`
     if (this.#placement.servers.length === 0) return `no live peer hosts ${this.#type}`
-    return `the hosts of ${this.#type} cannot use their queue, stand by, or are stopping`
+    return `the hosts of ${this.#type} cannot use their queue, are on standby, or are stopping`
   }
 
   async #search(lane: number, waiters: Set<Waiter>, delayMs: number): Promise<void> {
@@ -150,7 +150,7 @@ export class Routes {
         }
         this.#routes[lane] = answer
       } else if (proposed === undefined && this.isLeaving) {
-        const why = `${this.#port.name} stops, and no other peer hosts ${this.#type}`
+        const why = `${this.#port.name} is stopping, and no other peer hosts ${this.#type}`
         for (const waiter of waiters) waiter.fail('ERR_STOPPED', why)
       } else {
         await this.#pause(pauseMs(clock.now() - beganAt))

@@ -76,6 +76,6 @@ export async function callOwner(
 }
 
 function tooOld(peer: string | undefined): CallError {
-  const message = `${peer} has release 1.2.0, whose hosts cannot list, read or delete states: upgrade it`
+  const message = `${peer} runs release 1.2.0, whose hosts cannot list, read or delete states: upgrade it`
   return new CallError('ERR_NO_WORKER', message, { peer })
 }

@@ -16,7 +16,7 @@ export function otherQueueWarning(
   if (other === undefined && isServing) return undefined
   const role = isServing ? `${name} serves the entities of ${type}` : `${name} hosts no entities of ${type}`
   const difference =
-    other === undefined ? 'a former host had another queue' : `${other.peer} ${differenceOf(own, other)}`
+    other === undefined ? 'a previous host used a different queue' : `${other.peer} ${differenceOf(own, other)}`
   return {
     code: 'ERR_QUEUE',
     subject: role,
@@ -27,6 +27,6 @@ export function otherQueueWarning(
 
 function differenceOf(own: HostAdvert, other: HostAdvert): string {
   if (other.store === noQueue) return 'is a host without a queue'
-  if (own.store === noQueue) return 'is a host with a queue, which this one lacks'
-  return `is a host with ${own.store === other.store ? 'another copy of its database' : 'another queue'}`
+  if (own.store === noQueue) return 'is a host with a queue, but this host has none'
+  return `is a host with ${own.store === other.store ? 'a different copy of its database' : 'a different queue'}`
 }

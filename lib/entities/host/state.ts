@@ -144,8 +144,10 @@ export class State {
       // This is only a warning, because the code may be a timer that just reads the state.
       if (!strayCopy.isStale) return
       const { definition, warn } = this.home.host
-      const what = `code outside the async context of a method of ${definition.name} got the state without its changes`
-      return warn(`${what}; that is right for a timer, but a callback can undo them`, strayRemedy)
+      const what =
+        `code outside the async context of a method of ${definition.name} ` +
+        "read the state without that method's changes"
+      return warn(`${what}; this is correct for a timer, but a callback can undo them`, strayRemedy)
     }
     const what = `a callback outside the async context of the running method has changed the state of ${this.label}`
     throw new TelepathineError('ERR_OPTION', `${what}, so the call fails: ${strayRemedy}`)
@@ -217,7 +219,8 @@ export class State {
         if (revision !== undefined && ownership.isValid()) this.#saved({ revision, state })
         else this.#fail(this.lostReply())
       },
-      (error) => this.#fail(failed('ERR_QUEUE', `the state of ${this.label} may not be stored: ${messageOf(error)}`)),
+      (error) =>
+        this.#fail(failed('ERR_QUEUE', `the state of ${this.label} may not have been stored: ${messageOf(error)}`)),
     )
   }
 
@@ -243,7 +246,9 @@ export class State {
   }
 
   #reason(): TelepathineError {
-    return this.ending === 'lost' ? lostError(this.label) : new TelepathineError('ERR_STOPPED', `${this.label} closes`)
+    return this.ending === 'lost'
+      ? lostError(this.label)
+      : new TelepathineError('ERR_STOPPED', `${this.label} is closing`)
   }
 
   #isPlainly(value: unknown): boolean {

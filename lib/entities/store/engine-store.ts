@@ -59,9 +59,9 @@ export class EngineStore implements Store {
       problems.report({
         kind: 'queue',
         subject: `entities ${type}`,
-        cause: `the queue fails for the entities of ${type}`,
+        cause: `the queue is failing for the entities of ${type}`,
         detail: shortMessageOf(error),
-        remedy: 'check the server or the disk of the queue',
+        remedy: "check the queue's server or disk",
       })
     }
     const writes = router.port.own(StateWrites, () => new StateWrites({ weightMax: writingBytesMax }))

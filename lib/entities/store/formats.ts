@@ -95,5 +95,8 @@ function encode(...fields: (string | number | boolean | Uint8Array | undefined)[
 function decode<Fields extends unknown[]>(bytes: Uint8Array): Fields {
   const fields = decodeViews(bytes)
   if (Array.isArray(fields) && fields[0] === format) return fields.slice(1) as Fields
-  throw new TelepathineError('ERR_VALUE', 'the queue has a value of a later release of telepathine: upgrade this peer')
+  throw new TelepathineError(
+    'ERR_VALUE',
+    'the queue contains a value written by a later release of telepathine: upgrade this peer',
+  )
 }

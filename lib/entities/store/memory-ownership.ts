@@ -46,7 +46,7 @@ export class MemoryOwnership implements Ownership {
     const { bytes, bytesMax } = this.#use
     const growth = sizeOf(key, state) - sizeOf(key, this.states.get(key))
     if (growth > 0 && bytes + growth > bytesMax) {
-      const remedy = 'delete() states, raise it, or use a queue'
+      const remedy = 'delete() some states, raise maxMemoryBytes, or use a queue'
       throw new TelepathineError('ERR_OVERLOAD', `maxMemoryBytes is ${bytesMax}, got ${bytes + growth}: ${remedy}`)
     }
     this.set(key, state)

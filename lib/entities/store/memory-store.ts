@@ -123,8 +123,8 @@ export class MemoryStore implements Store {
     this.#shards.clear()
     if (unsent === 0) return
     const { router, type } = this.#deps
-    const cause = `${router.port.name} stopped before it had handed over ${unsent} states of ${type}`
-    const remedy = 'raise the grace or timeoutMS of the stop, or use a queue'
+    const cause = `${router.port.name} stopped before handing off ${unsent} states of ${type}`
+    const remedy = 'pass a higher grace or timeoutMS to stop(), or use a queue'
     router.port.reporter.report({ code: 'ERR_TIMEOUT', subject: type, cause, remedy, lost: 'states', count: unsent })
   }
 
@@ -183,7 +183,7 @@ export class MemoryStore implements Store {
       }
       if (placement.store === noQueue && to === undefined) {
         if (clock.now() - beganAt >= successorMs) {
-          const cause = `${router.port.name} drops its states of ${type}, because no other peer hosts that type`
+          const cause = `${router.port.name} is dropping its states of ${type}, because no other peer hosts that type`
           const remedy = 'start the next host before the last one stops, or use a queue'
           const count = states.length
           router.port.reporter.report({ code: 'ERR_NO_WORKER', subject: type, cause, remedy, lost: 'states', count })
@@ -192,7 +192,7 @@ export class MemoryStore implements Store {
       } else if (placement.store === noQueue && to !== undefined) {
         if (await this.#transfer(to, shard, ownership.token, states)) break
       } else if (!placement.has(router.port.name)) {
-        const cause = `${router.port.name} drops its states of ${type}, because they are not copied into a queue`
+        const cause = `${router.port.name} is dropping its states of ${type}, because they are not copied into a queue`
         const remedy = 'the hosts with a queue have their own states'
         const count = states.length
         router.port.reporter.report({ code: 'ERR_QUEUE', subject: type, cause, remedy, lost: 'states', count })

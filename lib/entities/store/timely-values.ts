@@ -38,7 +38,7 @@ function limitOf(clock: Clock, ms: number): <T>(call: Promise<T>) => Promise<T> 
       for (const [serial, { sentAt, reject }] of unanswered) {
         if (now - sentAt < ms) break
         remove(serial)
-        reject(new TelepathineError('ERR_QUEUE', `the queue did not answer within ${ms} ms`))
+        reject(new TelepathineError('ERR_QUEUE', `the queue did not respond within ${ms} ms`))
       }
       oldestSince = unanswered.get(oldest)?.sentAt ?? now
     }

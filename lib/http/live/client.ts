@@ -58,7 +58,7 @@ export class LiveClient {
     })
     socket.on('message', (data, isBinary) => {
       // with the default `binaryType`, a text is one Buffer
-      if (isBinary) this.#refuse('messages must be JSON texts')
+      if (isBinary) this.#refuse('messages must be JSON text')
       else this.#receive((data as Buffer).toString())
     })
     socket.on('pong', () => (this.#isAlive = true))
@@ -150,10 +150,12 @@ export class LiveClient {
       this.#requestsSince = now
       this.#requests = 0
     }
-    if (++this.#requests > requestsMax) return this.#refuse(`clients can send ${requestsMax} messages per second`)
+    if (++this.#requests > requestsMax)
+      return this.#refuse(`clients can send at most ${requestsMax} messages per second`)
     const message = parse(text)
     if (message['type'] === 'hello' && !this.#isOpen) return this.#hello(message)
-    if (message['type'] !== 'want' || !this.#isOpen) return this.#refuse('the first message must be hello, others want')
+    if (message['type'] !== 'want' || !this.#isOpen)
+      return this.#refuse('the first message must be hello, and later messages must be want')
     this.#want(message['want'])
   }
 

@@ -96,7 +96,7 @@ export class LiveFeed {
         summary: `A WebSocket (${liveProtocol}) with the live state of the cluster, as this peer sees it.`,
         gives: { 101: null },
         answer: () => {
-          throw new Refusal(426, 'ERR_OPTION', `/live needs a WebSocket (${liveProtocol})`, { upgrade: 'websocket' })
+          throw new Refusal(426, 'ERR_OPTION', `/live requires a WebSocket (${liveProtocol})`, { upgrade: 'websocket' })
         },
       },
     ]
@@ -119,7 +119,7 @@ export class LiveFeed {
         closed: (closed) => this.#remove(closed),
       })
       this.#clients.add(client)
-      log('%s: %d clients of the feed', this.#deps.port.name, this.#clients.size)
+      log('%s: %d feed clients', this.#deps.port.name, this.#clients.size)
       if (this.#clients.size === 1) this.#start()
     })
   }
@@ -129,7 +129,7 @@ export class LiveFeed {
     this.#isClosed = true
     this.#cancelSample()
     this.#unobserve()
-    for (const client of this.#clients) client.end(1001, 'the peer stops')
+    for (const client of this.#clients) client.end(1001, 'the peer is stopping')
     this.#pause()
     this.#membershipUpdates.clear()
   }

@@ -14,7 +14,7 @@ export function entityRoutes(work: Dispatcher): Route[] {
     const { defineEntity, Entities } = await import('../../entities/index.js')
     const type = defineEntity(name, { methods: { none: () => undefined } })
     if (partsOf(work).router.registry.endpoints(entityServicePrefix + name).length === 0) {
-      throw new Refusal(404, 'ERR_NO_WORKER', `no live peer hosts entities of the type ${name}`)
+      throw new Refusal(404, 'ERR_NO_WORKER', `no live peer hosts entities of type ${name}`)
     }
     await using entities = new Entities(work, type, { host: false })
     return await act(entities)
@@ -25,8 +25,8 @@ export function entityRoutes(work: Dispatcher): Route[] {
       path: '/entities/:type',
       writes: true,
       summary:
-        'A page of the stored keys of a type of entities: { keys, next }. ?from= takes the previous next cursor, ' +
-        'and ?limit= the number of keys, 100 by default.',
+        "Returns a page of the stored keys of an entity type: { keys, next }. Set ?from= to the previous page's " +
+        'next cursor, and ?limit= to the page size (default: 100).',
       query: ['limit', 'from'],
       answer: async (exchange) => {
         const limit = integer('limit', exchange.query('limit') ?? '100', 1, 1_000)
@@ -37,7 +37,7 @@ export function entityRoutes(work: Dispatcher): Route[] {
       method: 'GET',
       path: '/entities/:type/:key*',
       writes: true,
-      summary: 'The stored state of an entity: { state, version, isKept }. The entity does not open.',
+      summary: 'Returns the stored state of an entity without opening it: { state, version, isKept }.',
       answer: async (exchange) => {
         const { signal } = exchange
         const found = await use(exchange, (entities) => entities.read(exchange.parameter('key'), { signal }))
@@ -49,7 +49,7 @@ export function entityRoutes(work: Dispatcher): Route[] {
       method: 'DELETE',
       path: '/entities/:type/:key*',
       writes: true,
-      summary: 'Closes an entity after its earlier calls, and deletes its state.',
+      summary: 'Closes an entity after its earlier calls finish, and deletes its state.',
       gives: { 204: null },
       answer: async (exchange) => {
         const { signal } = exchange

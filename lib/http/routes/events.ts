@@ -24,8 +24,8 @@ export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
       path: '/events/:name*',
       writes: true,
       summary:
-        'Sends an event, with the JSON value in the body, to all other peers, and to those that join within ' +
-        '?durationMS= (20,000). With ?newcomers=false only peers that have joined already hear it.',
+        'Publishes an event, with the JSON body as its data, to all other peers and to peers that join within ' +
+        '?durationMS= (default: 20,000). With ?newcomers=false, only peers that have already joined receive it.',
       query: ['durationMS', 'newcomers'],
       takes: {},
       gives: { 202: null },
@@ -41,9 +41,9 @@ export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
       path: '/events',
       writes: false,
       summary:
-        'Streams events (say: event, data, from) and changes of keys (set: peer, key, value, expiresAt). ' +
-        '?hear= selects events and ?know= keys by patterns: * is one segment, ** any number. Default: ?hear=**. ' +
-        'The format is server-sent events, or NDJSON if accepted.',
+        'Streams events (say: event, data, from) and key changes (set: peer, key, value, expiresAt). ?hear= ' +
+        'filters events and ?know= filters keys by pattern: * matches one segment, and ** any number. Default: ' +
+        '?hear=**. The format is server-sent events, or NDJSON if the client accepts it.',
       query: ['hear', 'know'],
       gives: { 200: { type: 'text/event-stream', schema: { type: 'string' } } },
       answer: (exchange) => {

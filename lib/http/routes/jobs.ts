@@ -77,11 +77,11 @@ export function jobRoutes(
       path: '/jobs/:name*',
       writes: true,
       summary:
-        'Calls a service with the JSON value in the body, and answers with the result. X-Telepathine-Select: all ' +
-        'calls all workers; the answer is { results, errors, missing, complete }. Prefer: respond-async answers 202 ' +
-        'at once, with a token for GET /jobs/{token}. X-Telepathine-Durable: true, X-Telepathine-Delay-Ms and ' +
-        'X-Telepathine-Attempts store the task in the queue, and answer 202 with a token. Prefer: return=minimal ' +
-        'answers 204 when a worker has accepted the task.',
+        'Calls a service with the JSON body as input, and returns the result. X-Telepathine-Select: all calls ' +
+        'every worker and returns { results, errors, missing, complete }. Prefer: respond-async returns 202 ' +
+        'immediately, with a token for GET /jobs/{token}. X-Telepathine-Durable: true, X-Telepathine-Delay-Ms and ' +
+        'X-Telepathine-Attempts store the task in the queue, and return 202 with a token. Prefer: return=minimal ' +
+        'returns 204 once a worker has accepted the task.',
       ...taskRoute,
       answer: (exchange) => perform(exchange, exchange.parameter('name')),
     },
@@ -89,7 +89,7 @@ export function jobRoutes(
       method: 'POST',
       path: '/apps/:dir/:worker',
       writes: true,
-      summary: 'Calls a worker app. Otherwise like POST /jobs/{name}.',
+      summary: 'Calls a worker app. Otherwise the same as POST /jobs/{name}.',
       ...taskRoute,
       answer: (exchange) => perform(exchange, `apps/${exchange.parameter('dir')}/${exchange.parameter('worker')}`),
     },
@@ -98,8 +98,8 @@ export function jobRoutes(
       path: '/jobs/:token',
       writes: true,
       summary:
-        'The result of a task that was answered with 202. Answers 202 again while the task is in progress; with ' +
-        '?progress=true and a task in the queue, the answer has the last value that its handler emitted.',
+        'Returns the result of a task that was accepted with 202, or 202 again while the task is in progress. For ' +
+        'a task in the queue, ?progress=true adds the last value that its handler emitted.',
       query: ['progress'],
       gives: { 200: {}, 202: pendingContent },
       answer: async (exchange) => {
@@ -114,7 +114,7 @@ export function jobRoutes(
       method: 'DELETE',
       path: '/jobs/:token',
       writes: true,
-      summary: 'Cancels a task or a stored job, and drops its result, or discards a dead letter.',
+      summary: 'Cancels a task or a stored job and drops its result, or discards a dead letter.',
       gives: { 204: null },
       answer: async (exchange) => {
         const token = exchange.parameter('token')
@@ -177,7 +177,7 @@ class Task {
     const { timeout, idempotent, key, ...rest } = this.#options
     if (key !== undefined || idempotent === true) {
       const other = key === undefined ? 'x-telepathine-idempotent' : 'idempotency-key'
-      throw new Refusal(400, 'ERR_OPTION', `x-telepathine-select: all must not be given together with ${other}`)
+      throw new Refusal(400, 'ERR_OPTION', `x-telepathine-select: all cannot be combined with ${other}`)
     }
     const options: GatherOptions = { ...rest, signal, ...(timeout !== undefined && { ttl: timeout }) }
     return this.#work.gather(this.#name, this.input, options)

@@ -10,7 +10,7 @@ export function legacyRoutes(peer: PeerActions, members: MemberView): Route[] {
       method: 'POST',
       path: '/hello/:host/:port',
       writes: true,
-      summary: 'Legacy disruptor handshake: joins through host:port, and answers with all known peers.',
+      summary: 'Legacy disruptor handshake: joins through host:port, and returns all known peers.',
       takes: {},
       answer: async (exchange) => {
         const { host, port } = parseAddress(`${exchange.parameter('host')}:${exchange.parameter('port')}`, 1)

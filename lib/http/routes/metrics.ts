@@ -13,7 +13,7 @@ export function metricRoutes(families: Families, withProcess: boolean): Route[] 
       method: 'GET',
       path: '/metrics',
       writes: false,
-      summary: 'The metrics of this peer, in the text format of Prometheus.',
+      summary: "Returns this peer's metrics in the Prometheus text format.",
       gives: { 200: { type: 'text/plain', schema: { type: 'string' } } },
       answer: async (exchange) => {
         const { expose } = (exposition ??= await loadExposition())

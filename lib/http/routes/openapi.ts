@@ -7,7 +7,7 @@ export function openapiRoutes(routes: Routes): Route[] {
       method: 'GET',
       path: '/openapi.json',
       writes: false,
-      summary: 'This description.',
+      summary: 'Returns this OpenAPI document.',
       answer: (exchange) => exchange.json(200, describe(routes.all, exchange.root)),
     },
   ]
@@ -59,7 +59,7 @@ function operationOf(route: Route, path: string): object {
     responses: {
       ...(Object.fromEntries(answers) as object),
       default: {
-        description: 'What went wrong.',
+        description: 'The error.',
         content: { 'application/json': { schema: { $ref: '#/components/schemas/Error' } } },
       },
     },

@@ -41,20 +41,20 @@ export function pageRoutes({ members, processes, now, checkRead }: PageDeps): Ro
       path: '/',
       writes: false,
       open: true,
-      summary: 'The dashboard for clients that accept text/html, else the same as /plain.',
+      summary: 'Serves the dashboard to clients that accept text/html. Otherwise the same as /plain.',
       gives: { 200: { type: 'text/html', schema: { type: 'string' } } },
       answer: async (exchange) => {
         if (!exchange.accepts('text/html')) return plain(exchange)
         const loaded = await load()
         if (loaded) loaded.page(exchange)
-        else plain(exchange, '<p>The dashboard is not built here. To build it: npm run build</p>\n')
+        else plain(exchange, '<p>The dashboard has not been built. To build it: npm run build</p>\n')
       },
     },
     {
       method: 'GET',
       path: '/plain',
       writes: false,
-      summary: 'A plain page with the state of all peers and the processes of this one.',
+      summary: "Serves a plain page with the state of all peers and this peer's processes.",
       gives: { 200: { type: 'text/html', schema: { type: 'string' } } },
       answer: (exchange) => plain(exchange),
     },
@@ -64,7 +64,7 @@ export function pageRoutes({ members, processes, now, checkRead }: PageDeps): Ro
       writes: false,
       open: true,
       anyHost: true,
-      summary: 'The files of the dashboard.',
+      summary: "Serves the dashboard's static files.",
       gives: { 200: { type: 'application/octet-stream', schema: { type: 'string' } } },
       answer: async (exchange) => {
         const loaded = await load()

@@ -19,7 +19,8 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteDeps): Rou
       method: 'GET',
       path: '/peers',
       writes: false,
-      summary: 'All known peers: name, state (alive, suspect, dead, left), time of the last change, metadata.',
+      summary:
+        'Lists all known peers with their name, state (alive, suspect, dead, left), time of last change, and metadata.',
       answer: (exchange) => exchange.jsonInPieces(listPieces(members.all())),
     },
     {
@@ -29,7 +30,7 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteDeps): Rou
       open: true,
       anyHost: true,
       isHealthCheck: true,
-      summary: 'Answers 200 while the process is responsive.',
+      summary: 'Returns 200 while the process is responsive.',
       answer: (exchange) => exchange.json(200, { status: 'ok' }),
     },
     {
@@ -39,18 +40,18 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteDeps): Rou
       open: true,
       anyHost: true,
       isHealthCheck: true,
-      summary: 'Answers 200 while this peer has joined its cluster and accepts work, else 503.',
+      summary: 'Returns 200 if this peer has joined its cluster and is accepting work, otherwise 503.',
       answer: (exchange) => {
         const retry = { 'retry-after': '1' }
         if (isDraining()) throw new Refusal(503, 'ERR_DRAINING', 'this peer is leaving', retry)
         const { obstacle } = members
         if (obstacle !== undefined) {
           // it names other peers, and health checks are open to all
-          const reason = mayRead(exchange.request) ? obstacle : 'the seeds refuse this peer'
+          const reason = mayRead(exchange.request) ? obstacle : 'the seeds reject this peer'
           throw new Refusal(503, 'ERR_DENIED', reason, retry)
         }
         if (members.isComplete) return exchange.json(200, { status: 'ok' })
-        const state = members.hasJoined ? 'holds only a part of the state of' : 'is still joining'
+        const state = members.hasJoined ? 'has only part of the state of' : 'is still joining'
         throw new Refusal(503, 'ERR_OVERLOAD', `this peer ${state} its cluster`, retry)
       },
     },

@@ -28,8 +28,9 @@ export function queueRoutes(work: Dispatcher): Route[] {
       path: '/queues',
       writes: false,
       summary:
-        'The number of waiting, running and dead jobs by name. An empty list without a queue. ?overview=true adds ' +
-        'workers, the time of the oldest due job, and idle names that are served; large counts may be lower bounds.',
+        'Lists the number of waiting, running and dead jobs by name, or an empty list if there is no queue. ' +
+        '?overview=true adds workers, the time of the oldest due job, and served names that are idle; large counts ' +
+        'may be lower bounds.',
       query: ['overview'],
       answer: async (exchange) => {
         const read = () => (exchange.query('overview') === 'true' ? work.overview() : work.queues())
@@ -41,11 +42,12 @@ export function queueRoutes(work: Dispatcher): Route[] {
       path: '/queues/:name*',
       writes: true,
       summary:
-        'The oldest 100 dead letters of a job name: tokens, inputs up to 256 KiB, and errors. ?preview=1000 returns ' +
-        'the inputs as text, cut to that many characters. With ?state=waiting, delayed, running or dead, a page of ' +
-        'the jobs in that state: { jobs, next }. ?from= takes the previous next cursor, and ?limit= the number of ' +
-        'jobs, 100 by default. There ?preview= adds the input as text, attempts, worker, and error with its stack. ' +
-        '?order=newest reverses both lists of dead letters. On PostgreSQL, ?state=finished lists recent outcomes.',
+        'Lists the oldest 100 dead letters for a job name, with tokens, inputs up to 256 KiB, and errors. ' +
+        '?preview=1000 returns the inputs as text, truncated to that many characters. With ?state=waiting, ' +
+        'delayed, running or dead, returns a page of the jobs in that state: { jobs, next }. Set ?from= to the ' +
+        "previous page's next cursor, and ?limit= to the page size (default: 100). In a page, ?preview= adds the " +
+        'input as text, attempts, worker, and error with its stack. ?order=newest reverses both lists of dead ' +
+        'letters. On PostgreSQL, ?state=finished lists recent outcomes.',
       query: ['preview', 'state', 'limit', 'from', 'order', 'bounded'],
       answer: async (exchange) => {
         const lengthMax = previewIn(exchange)
@@ -60,8 +62,8 @@ export function queueRoutes(work: Dispatcher): Route[] {
       path: '/jobs/:token/status',
       writes: true,
       summary:
-        'What became of a job in the queue: state, attempts, input, and result or error with its stack. ' +
-        '?preview=1000 returns input and result as text, cut to that many characters.',
+        'Returns the status of a job in the queue: state, attempts, input, and result or error with its stack. ' +
+        '?preview=1000 returns the input and result as text, truncated to that many characters.',
       query: ['preview'],
       answer: async (exchange) => {
         const lengthMax = previewIn(exchange)
@@ -75,13 +77,13 @@ export function queueRoutes(work: Dispatcher): Route[] {
       path: '/discards',
       writes: true,
       summary:
-        'Discards all dead letters of the job name in the body, or those enqueued before a time: ISO 8601 or unix ' +
-        'milliseconds. dryRun only counts them. Answers with { count, isCut }.',
+        'Discards all dead letters for the job name in the body, or only those enqueued before a given time (ISO ' +
+        '8601 or Unix milliseconds). With dryRun, only counts them. Returns { count, isCut }.',
       takes: { schema: discardSchema },
       answer: async (exchange) => {
         // Ignoring ?before= or ?dryRun= would discard everything.
         if (exchange.request.url?.includes('?') === true) {
-          throw new Refusal(400, 'ERR_OPTION', 'the options of /discards must be in the body, got a query')
+          throw new Refusal(400, 'ERR_OPTION', 'the options of /discards must be in the body, got a query string')
         }
         const { name, ...options } = ((await exchange.body()) ?? {}) as { name: string }
         exchange.json(200, await work.discardAll(name, options))
@@ -92,8 +94,9 @@ export function queueRoutes(work: Dispatcher): Route[] {
       path: '/queues/:name*',
       writes: true,
       summary:
-        'Changes how the jobs of a name begin. isPaused: whether they wait. perSecond: how many begin in a second ' +
-        'over all workers; null removes the limit. What is left out stays as it is. GET /queues has both.',
+        'Pauses, resumes or rate-limits a job name. isPaused sets whether its jobs are paused. perSecond sets how ' +
+        'many start per second across all workers; null removes the limit. Omitted fields are unchanged. GET ' +
+        '/queues returns both settings.',
       takes: { schema: changeSchema },
       gives: { 204: null },
       answer: async (exchange) => {
@@ -112,7 +115,7 @@ export function queueRoutes(work: Dispatcher): Route[] {
       method: 'POST',
       path: '/retries',
       writes: true,
-      summary: 'Returns all dead letters of the job name in the body to the queue. Answers with their number.',
+      summary: 'Requeues all dead letters for the job name in the body, and returns their count.',
       takes: { schema: { type: 'object', properties: { name: { type: 'string' } }, required: ['name'] } },
       gives: { 200: { schema: { type: 'object', properties: { retried: { type: 'integer' } } } } },
       answer: async (exchange) => {
@@ -124,7 +127,7 @@ export function queueRoutes(work: Dispatcher): Route[] {
       method: 'POST',
       path: '/retries/:token',
       writes: true,
-      summary: 'Returns a dead letter to the queue, with all its attempts.',
+      summary: 'Requeues a dead letter with a fresh set of attempts.',
       gives: { 204: null },
       answer: async (exchange) => {
         const isFound = await work.retry(exchange.parameter('token'))

@@ -35,7 +35,9 @@ export function scheduleRoutes(work: Dispatcher, maySeeJobs: (request: IncomingM
       method: 'GET',
       path: '/schedules',
       writes: false,
-      summary: 'All schedules: next time, last job and its outcome. An empty list without a queue that has schedules.',
+      summary:
+        'Lists all schedules with their next run time, last job and its outcome. The list is empty unless the peer ' +
+        'has a queue that supports schedules.',
       answer: async (exchange) => {
         const showsErrors = maySeeJobs(exchange.request)
         const schedules = await schedulesOf(work)
@@ -46,7 +48,7 @@ export function scheduleRoutes(work: Dispatcher, maySeeJobs: (request: IncomingM
       method: 'POST',
       path: '/schedules/:name*',
       writes: true,
-      summary: 'Enqueues a job of a schedule now. The answer has its token, and its address for the outcome.',
+      summary: "Enqueues a schedule's job now. The response contains the job's token and the URL of its outcome.",
       gives: { 202: {} },
       answer: async (exchange: Exchange) => {
         const token = await work.runSchedule(exchange.parameter('name'))
@@ -77,7 +79,7 @@ function infoOf({ lastError, ...rest }: ScheduleInfo, showsErrors: boolean): obj
   // the text and the data of an error can contain the job's input
   return {
     ...rest,
-    lastError: showsErrors ? listedError(lastError) : { code, message: 'the text of the error needs the token' },
+    lastError: showsErrors ? listedError(lastError) : { code, message: 'the error message requires the access token' },
   }
 }
 

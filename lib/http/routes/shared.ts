@@ -15,14 +15,14 @@ export function sharedRoutes(port: PeerPort): Route[] {
       method: 'GET',
       path: '/maps',
       writes: false,
-      summary: 'The names of all shared maps, with their numbers of keys.',
+      summary: 'Lists all shared maps with their key counts.',
       answer: (exchange) => exchange.jsonInPieces(objectPieces({}, 'maps', listPieces(shared().mapSizes()))),
     },
     {
       method: 'GET',
       path: '/maps/:map',
       writes: false,
-      summary: 'The keys of a shared map.',
+      summary: 'Lists the keys of a shared map.',
       answer: (exchange) => {
         const map = exchange.parameter('map')
         return exchange.jsonInPieces(objectPieces({ map }, 'keys', listPieces(shared().mapKeys(map))))
@@ -32,7 +32,7 @@ export function sharedRoutes(port: PeerPort): Route[] {
       method: 'GET',
       path: '/maps/:map/:key*',
       writes: false,
-      summary: 'A key of a shared map, with its value, the peer that set it, and expiresAt.',
+      summary: 'Returns a key of a shared map, with its value, the peer that set it, and expiresAt.',
       answer: (exchange) => {
         const [name, key] = [exchange.parameter('map'), exchange.parameter('key')]
         const found = mapOf(exchange, shared())?.entry(key)
@@ -73,7 +73,7 @@ export function sharedRoutes(port: PeerPort): Route[] {
       method: 'GET',
       path: '/presence/:list',
       writes: false,
-      summary: 'The names on a presence list, each with its entries: peer and meta.',
+      summary: 'Lists the names in a presence list, each with its entries (peer and meta).',
       answer: (exchange) => {
         const list = exchange.parameter('list')
         const presence = shared().listed(list)
@@ -85,7 +85,7 @@ export function sharedRoutes(port: PeerPort): Route[] {
       method: 'GET',
       path: '/counters',
       writes: false,
-      summary: 'All shared counters with their values.',
+      summary: 'Lists all shared counters with their values.',
       answer: (exchange) => exchange.jsonInPieces(objectPieces({}, 'counters', listPieces(shared().walkCounters()))),
     },
     {

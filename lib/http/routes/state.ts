@@ -13,7 +13,7 @@ export function stateRoutes(port: PeerPort): Route[] {
       method: 'GET',
       path: '/state',
       writes: false,
-      summary: 'The names of all keys of this peer, or of ?peer=.',
+      summary: 'Lists the keys of this peer, or of ?peer=.',
       query: ['peer'],
       answer: (exchange) => {
         const owner = ownerOf(exchange, port)
@@ -24,7 +24,7 @@ export function stateRoutes(port: PeerPort): Route[] {
       method: 'GET',
       path: '/state/:key*',
       writes: false,
-      summary: 'A key of this peer, or of ?peer=, with its value, version and expiresAt.',
+      summary: 'Returns a key of this peer, or of ?peer=, with its value, version and expiresAt.',
       query: ['peer'],
       headers: ['If-None-Match'],
       gives: { 200: {}, 304: null },
@@ -45,7 +45,7 @@ export function stateRoutes(port: PeerPort): Route[] {
       writes: true,
       summary:
         'Sets a key of this peer to the JSON value in the body. ?expiresAt= is unix time in milliseconds. ' +
-        'If-None-Match: * sets only a new key, If-Match only an unchanged one.',
+        'If-None-Match: * sets the key only if it is new, and If-Match only if it is unchanged.',
       query: ['expiresAt'],
       headers: ['If-Match', 'If-None-Match'],
       takes: {},
@@ -86,7 +86,7 @@ function tagOf(port: PeerPort, owner: string, key: string): string | undefined {
 function ownerOf(exchange: Exchange, port: PeerPort): string {
   const asked = exchange.query('peer') ?? port.name
   if (asked === port.name || port.state.view.peer(asked)) return asked
-  throw new Refusal(404, 'ERR_ADDRESS', `${port.name} knows no peer ${JSON.stringify(asked)}`)
+  throw new Refusal(404, 'ERR_ADDRESS', `${port.name} does not know the peer ${JSON.stringify(asked)}`)
 }
 
 /** The moment in a query. */

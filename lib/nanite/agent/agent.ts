@@ -284,7 +284,7 @@ export class Agent {
     if (request === undefined) throw new TelepathineError('ERR_VALUE', 'not a request')
     const action = this.#isStarting ? undefined : this.#routes.find(request.type)
     // The mapper may know the routes of an earlier incarnation. This refusal sends it to another agent.
-    if (action === undefined) throw new TelepathineError('ERR_DRAINING', `${request.type} is not served here`)
+    if (action === undefined) throw new TelepathineError('ERR_DRAINING', `${request.type} is not served by this agent`)
     const deliverable: Deliverable = Object.freeze({
       ...request,
       from: call.from,

@@ -162,7 +162,7 @@ export class PushInbox {
   }
 
   #expire(push: AcceptedPush): void {
-    if (push.isRunning) push.abort(new TelepathineError('ERR_TIMEOUT', 'the deadline of the push has passed'))
+    if (push.isRunning) push.abort(new TelepathineError('ERR_TIMEOUT', "the push's deadline has passed"))
     else this.#end(push, 'ERR_TIMEOUT')
   }
 

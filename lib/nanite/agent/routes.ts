@@ -77,7 +77,7 @@ function actionsOf(actor: Actor): ReadonlyMap<string, Action> {
     const isOwn = typeof run === 'function' && run !== methodsOf(Actor.prototype)[method]
     if (isOwn && !method.includes('/')) actions.set(method, { actor, method })
     else {
-      const cause = `${name} exposes ${JSON.stringify(method)}, which is none of its methods; it is ignored`
+      const cause = `${name} exposes ${JSON.stringify(method)}, which is not one of its methods; it is ignored`
       warnOnce(cause, cause)
     }
   }

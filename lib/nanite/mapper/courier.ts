@@ -14,7 +14,7 @@ import type { AgentSelector } from './selectors.js'
 const busyMax = 3
 
 /** The failure for an order that was waiting for capacity when its last agent disappeared. */
-export const outOfReach: Failure = { code: 'ERR_NO_WORKER', message: 'the agent is out of reach' }
+export const outOfReach: Failure = { code: 'ERR_NO_WORKER', message: 'the agent is unreachable' }
 
 /** What a {@link Courier} needs from its mapper. */
 export interface CourierDeps {
@@ -112,7 +112,7 @@ export class Courier {
     this.#backlog.add(delivery, state === 'refused')
     delivery.cancelTimer = afterLong(clock, (order.dueAt ?? Infinity) - clock.now(), () => {
       if (!this.#backlog.delete(delivery)) return
-      this.#deps.failed(order, delivery.agent, { code: 'ERR_TIMEOUT', message: 'no agent had room in time' })
+      this.#deps.failed(order, delivery.agent, { code: 'ERR_TIMEOUT', message: 'no agent had capacity in time' })
     })
   }
 

@@ -346,7 +346,7 @@ export class Mapper {
     this.#pending.setInTransit(job, false)
     this.#offline.add(order, dueAt - this.#port.clock.now(), () => {
       if (settings.timeoutMs === undefined && this.#settings.timeoutMs === undefined) {
-        const remedy = 'pass the option timeout, or timeout: 0 to wait without a limit'
+        const remedy = 'pass the timeout option, or timeout: 0 to wait indefinitely'
         const cause = `no agent served ${job.type} within the default timeout`
         this.#port.reporter.report({ code: 'ERR_TIMEOUT', subject: 'offline timeout', cause, remedy })
       }
@@ -405,7 +405,7 @@ export class Mapper {
     const { size } = this.#offline
     if (size === 0 || this.#isStopped) return
     const remedy = 'start the peer again to send them, or call mapper.stop() to have each one reported'
-    const waiting = `${size} requests or pushes wait for an agent`
+    const waiting = `${size} requests or pushes are waiting for an agent`
     this.#reporter.report(new TelepathineError('ERR_STOPPED', `${message} while ${waiting}; ${remedy}`))
   }
 

@@ -32,7 +32,7 @@ export class PendingOrders {
   /** @throws TelepathineError `ERR_OVERLOAD` */
   checkRoom(): void {
     if (this.size < ordersMax && this.#bytes < bytesMax) return
-    const rule = `a mapper holds at most ${ordersMax} requests and pushes with ${bytesMax} bytes`
+    const rule = `a mapper holds at most ${ordersMax} requests and pushes, totaling ${bytesMax} bytes`
     const remedy = 'wait until mapper.pending is lower'
     throw new TelepathineError('ERR_OVERLOAD', `${rule}, got ${this.size} with ${this.#bytes}; ${remedy}`)
   }

@@ -45,7 +45,7 @@ export class QueuedOrders {
     const controller = new AbortController()
     this.#open.set(order, controller)
     pending.setInTransit(job, true)
-    const cancelTimer = afterLong(clock, leftMs, () => this.#fail(order, '', 'ERR_TIMEOUT', 'the timeout is over'))
+    const cancelTimer = afterLong(clock, leftMs, () => this.#fail(order, '', 'ERR_TIMEOUT', 'the timeout has expired'))
     // The timeout of the mapper ends only the wait for the outcome.
     const expires = settings.timeoutMs !== undefined && leftMs !== Infinity
     try {

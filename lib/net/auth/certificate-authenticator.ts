@@ -52,7 +52,7 @@ export class CertificateAuthenticator implements Authenticator {
   }
 
   objection(socket: TLSSocket, name?: string): string | undefined {
-    if (this.#authorities.get(socket) !== this.#certificates.authority) return 'certificate of a former authority'
+    if (this.#authorities.get(socket) !== this.#certificates.authority) return 'certificate from a previous authority'
     if (name === undefined) return undefined
     // On the dialling side, Node.js 20 returns the result of getPeerX509Certificate only once.
     const { raw } = socket.getPeerCertificate() as { raw?: Buffer }
@@ -62,10 +62,10 @@ export class CertificateAuthenticator implements Authenticator {
 
   explain(error: NodeJS.ErrnoException, established: boolean): string | undefined {
     const code = tlsCode(error)
-    return code !== undefined && established ? `damaged TLS: ${code}` : code && explain(code)
+    return code !== undefined && established ? `corrupt TLS data: ${code}` : code && explain(code)
   }
 }
 
 function explain(code: string): string {
-  return `certificate refused: ${code}`
+  return `certificate rejected: ${code}`
 }

@@ -50,10 +50,10 @@ export class Certificates {
     const own = new X509Certificate(cert!)
     if (this.#address !== undefined && !covers(own, this.#address)) throw new Error(mismatch(own, this.#address))
     const authorities = split(ca!)
-    if (!authorities.some((each) => each.ca)) throw new Error('ca is not the certificate of an authority')
+    if (!authorities.some((each) => each.ca)) throw new Error("ca is not a certificate authority's certificate")
     const chain = pack(split(cert!))
     if (chain.length > certificateBytesMax) {
-      throw new Error(`cert with its intermediates must have at most ${certificateBytesMax} bytes, got ${chain.length}`)
+      throw new Error(`cert with its intermediates must be at most ${certificateBytesMax} bytes, got ${chain.length}`)
     }
     // Without tickets no session can be resumed after its authority was replaced.
     const secureOptions = constants.SSL_OP_NO_TICKET

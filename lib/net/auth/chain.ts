@@ -42,7 +42,7 @@ export function defectOf(chain: Chain, authorities: Chain, atMs: number): string
   const own = chain[0] as X509Certificate
   const path = pathOf(chain, authorities)
   if (path === undefined) {
-    const rule = `lead to an authority in ca through at most ${intermediatesMax} included intermediates`
+    const rule = `chain to an authority in ca through at most ${intermediatesMax} included intermediates`
     return `cert must ${rule}, got one issued by ${JSON.stringify(own.issuer)}`
   }
   const invalid = path.certificates.find((certificate) => !isValidAt(certificate, atMs))
@@ -53,7 +53,7 @@ export function defectOf(chain: Chain, authorities: Chain, atMs: number): string
       (issuer, i) => hasIssued(issuer, each) && (hasIssued(issuer, issuer) || hasRoot(issuer, left.toSpliced(i, 1))),
     )
   if (!chain.some((certificate) => hasRoot(certificate, valid))) {
-    return `ca must lead to a root and be valid now, got ${path.issuers.map(describe).join(' and ')}`
+    return `ca must chain to a root and be valid now, got ${path.issuers.map(describe).join(' and ')}`
   }
   if (tlsRolesOf(own) === tlsUsages.length) return undefined
   return `cert must allow serverAuth and clientAuth, got the extended key usage ${String(own.keyUsage)}`

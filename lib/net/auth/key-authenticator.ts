@@ -75,6 +75,6 @@ export class KeyAuthenticator implements Authenticator {
 
   explain(error: NodeJS.ErrnoException, established: boolean): string | undefined {
     const code = tlsCode(error)
-    return code !== undefined && established ? `damaged TLS: ${code}` : code && noCommonKey
+    return code !== undefined && established ? `corrupt TLS data: ${code}` : code && noCommonKey
   }
 }

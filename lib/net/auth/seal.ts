@@ -70,7 +70,7 @@ export class Seal {
   /** Decrypts a datagram, or returns the reason why it is not accepted. */
   open(bytes: Uint8Array): Uint8Array | RejectionReason {
     if (bytes.length < sealBytes || bytes[0] !== magic) return insecure('not sealed with a network key')
-    if (bytes[1] !== sealVersion) return insecure('sealed in another version')
+    if (bytes[1] !== sealVersion) return insecure('sealed with a different protocol version')
     const source = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
     const key = this.#keyring.find(source.readUInt32BE(2))
     if (key === undefined) return insecure('sealed with another network key, or for another cluster')
@@ -81,7 +81,7 @@ export class Seal {
     try {
       decipher.final()
     } catch {
-      return insecure('sealed with a network key, and forged or damaged')
+      return insecure('sealed with a network key, but forged or corrupted')
     }
     const now = this.#wall()
     const ageMs = now - body.readUIntBE(0, timeBytes)

@@ -31,8 +31,8 @@ interface DetectionHandlers<P> {
 type Abandoned = 'late' | 'closing'
 
 const refusedProtocols: Record<SniffedProtocol, RejectionReason> = {
-  peer: { cause: 'security', reason: 'speaks openly, without a key' },
-  tls: { cause: 'security', reason: 'speaks TLS, and no key is set here' },
+  peer: { cause: 'security', reason: 'unencrypted connection without a key' },
+  tls: { cause: 'security', reason: 'uses TLS, but this peer has no key' },
   http: { cause: 'protocol', reason: 'speaks HTTP' },
   unknown: { cause: 'protocol', reason: 'not a peer' },
 }
@@ -111,7 +111,8 @@ export class Acceptor {
       socket.destroy()
       return undefined
     }
-    const evict = (): void => this.#reject(socket, 'slow to send its hello, and the limit was reached', 'slow')
+    const evict = (): void =>
+      this.#reject(socket, 'slow to send its hello while the connection limit was reached', 'slow')
     const permit = this.#connections.acquire(remoteHost(remoteAddress), evict)
     if (typeof permit !== 'string') {
       socket.on('close', permit.release)

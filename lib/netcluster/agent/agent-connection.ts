@@ -246,14 +246,14 @@ export class AgentConnection implements BatchTarget {
     if (!this.#hasJoined) return this.#join(frame)
     const parts = messageParts(frame)
     if (parts === undefined) this.#fault = 'not a message'
-    else if (channelOf(frame, parts.channelEnd) !== this.channel) this.#fault = 'a message of another channel'
+    else if (channelOf(frame, parts.channelEnd) !== this.channel) this.#fault = 'a message for a different channel'
     else this.#messages.push(frame)
   }
 
   #join(frame: Uint8Array): void {
     const hello = decodeNote(kinds.hello, frame)
     if (hello === undefined || hello['protocol'] !== protocol || hello['channel'] !== this.channel) {
-      this.#fault = 'no hello of this protocol and channel'
+      this.#fault = 'no hello for this protocol and channel'
       return
     }
     this.#hasJoined = true

@@ -123,8 +123,8 @@ export class PersistentConnection {
    */
   send(frame: BorrowedBytes): boolean {
     if (!this.#buffer.add(frame)) {
-      const waiting = `${this.#buffer.size} messages with ${this.#buffer.bytes} bytes wait for the server`
-      throw new TelepathineError('ERR_OVERLOAD', `${waiting}, and at most ${this.#bufferBytesMax} bytes may`)
+      const waiting = `${this.#buffer.size} messages (${this.#buffer.bytes} bytes) are waiting for the server`
+      throw new TelepathineError('ERR_OVERLOAD', `${waiting}, and the limit is ${this.#bufferBytesMax} bytes`)
     }
     if (!this.#isFlushScheduled) {
       this.#isFlushScheduled = true
@@ -218,7 +218,7 @@ export class PersistentConnection {
         reportToAll({
           code: 'ERR_PEER_LOST',
           subject: `netcluster ${this.channel} ${Date.now()}`,
-          cause: `an agent on channel ${this.channel} has no server, and its messages wait`,
+          cause: `an agent on channel ${this.channel} has no server, so its messages are being buffered`,
           detail: (error as Error).message,
           remedy: 'start ncserver with this channel',
         })

@@ -89,7 +89,7 @@ export class Channel {
       connection.destroy()
       if (owed === 0) continue
       const agent = `the agent of process ${pid} on channel ${this.name}`
-      const message = `up to ${owed} messages were lost: ${agent} did not read them within ${closeMs} ms of the stop`
+      const message = `up to ${owed} messages were lost: ${agent} did not read them within ${closeMs} ms of shutdown`
       this.#failed(lost('ERR_TIMEOUT', owed, message))
     }
   }

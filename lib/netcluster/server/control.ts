@@ -107,7 +107,7 @@ function eventIfRequest(frame: Uint8Array): string | undefined {
 }
 
 function busy(): object {
-  return failure(new TelepathineError('ERR_BUSY', `${pendingMax} requests are pending already`))
+  return failure(new TelepathineError('ERR_BUSY', `${pendingMax} requests are already pending`))
 }
 
 function failure(error: unknown): object {

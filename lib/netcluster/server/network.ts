@@ -99,7 +99,7 @@ export class ServerNetwork implements BatchTarget {
     this.#peer.on('peer:forgotten', (name) => this.#forget(name))
     this.#peer.on('events:missed', (name, count) => {
       if (this.#servers.get(name)?.session.counts === true) return
-      const message = `${count} batches of one or more messages of the server ${name} were missed`
+      const message = `missed ${count} batches of one or more messages from the server ${name}`
       handlers.failed(lost('ERR_OVERLOAD', count, message))
     })
     this.#peer.know(sessionKey, (name, session) => this.#welcome(name, session))
@@ -257,19 +257,19 @@ export class ServerNetwork implements BatchTarget {
     const server = this.#servers.get(name)
     const missed = isCount(count) && count[0] === server?.session.id ? server.missedOf(count[1]) : 0
     if (missed === 0) return
-    this.#handlers.failed(lost('ERR_OVERLOAD', missed, `${missed} messages of the server ${name} were missed`))
+    this.#handlers.failed(lost('ERR_OVERLOAD', missed, `missed ${missed} messages from the server ${name}`))
   }
 
   #receiveBatch(name: string, batch: Uint8Array): void {
     const server = this.#servers.get(name)
     if (server?.isCurrent !== true || !(batch instanceof Uint8Array)) {
-      return log('ignored messages of %s from before its welcome', name)
+      return log('ignored messages that %s sent before its welcome', name)
     }
     const messages: Uint8Array[] = []
     const decoder = new FrameDecoder(frameBytesMax, (frame) => messages.push(frame))
     const fault = decoder.push(batch)
     if (fault !== undefined || decoder.pending || !messages.every(messageParts)) {
-      return log('ignored invalid messages of %s', name)
+      return log('ignored invalid messages from %s', name)
     }
     server.received(messages.length)
     this.#handlers.received(messages)

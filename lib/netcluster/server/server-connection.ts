@@ -80,7 +80,7 @@ export class ServerConnection {
         if (connection === undefined) failed(error)
       }
       const aborted = (): void => fail(new TelepathineError('ERR_STOPPED', `channel ${channel}: disconnected`))
-      const late = `channel ${channel}: the server at ${path} did not answer within ${welcomeMs} ms`
+      const late = `channel ${channel}: the server at ${path} did not respond within ${welcomeMs} ms`
       const timer = setTimeout(() => fail(new TelepathineError('ERR_TIMEOUT', late)), welcomeMs)
       signal.addEventListener('abort', aborted)
       if (signal.aborted) aborted()
@@ -110,7 +110,7 @@ export class ServerConnection {
       })
       socket.on('error', (error: NodeJS.ErrnoException) => fail(withPath(error, channel, path)))
       socket.on('close', () => {
-        if (connection === undefined) fail(refused(channel, `${path} was closed at once`))
+        if (connection === undefined) fail(refused(channel, `${path} was closed immediately`))
         else handlers.closed()
       })
     })
@@ -145,6 +145,6 @@ function refused(channel: string, why: string): TelepathineError {
 }
 
 function withPath(error: NodeJS.ErrnoException, channel: string, path: string): Error {
-  const message = `channel ${channel}: no server listens at ${path} (${error.message})`
+  const message = `channel ${channel}: no server is listening at ${path} (${error.message})`
   return redactError(Object.assign(new Error(message, { cause: error }), { code: error.code }))
 }

@@ -153,7 +153,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     this.#awaitAddress(settings)
     for (const channel of opened) channel.activate()
     await Promise.all(removed.map((channel) => channel.close()))
-    log('serves %s', [...this.#channels.keys()].join(', '))
+    log('serving %s', [...this.#channels.keys()].join(', '))
   }
 
   /** Opens all channels, or none. */

@@ -34,7 +34,7 @@ export class Tally {
       this.#file ??= openSync(this.#path, 'w', 0o600)
       writeSync(this.#file, bytes, 0, tallyBytes, 0)
     } catch (error) {
-      const effect = 'if this server is killed, a slow agent does not learn how many messages it missed'
+      const effect = 'if this server is killed, a slow agent will not learn how many messages it missed'
       warnOnce('tally', `cannot write to socketdir (${String(error)}): ${effect}`)
     }
   }
@@ -55,7 +55,7 @@ export class Tally {
       rmSync(this.#path, { force: true })
       return bytes.length === tallyBytes ? bytes.readUIntBE(0, tallyBytes) : 0
     } catch (error) {
-      log('no tally: %s', (error as Error).message)
+      log('cannot read the tally: %s', (error as Error).message)
       return 0
     }
   }

@@ -221,8 +221,8 @@ export class Diagnosis {
       subject: `from ${4 ** Math.floor(Math.log2(seconds) / 2)} s`,
       cause: `this process stood still for about ${seconds} s`,
       remedy:
-        'look for synchronous code, a CPU limit, swapping or a paused machine; ' +
-        'lower the concurrency of handlers that compute',
+        'look for synchronous code, a CPU limit, swapping or a paused machine; lower the concurrency of CPU-bound ' +
+        'handlers',
     })
   }
 

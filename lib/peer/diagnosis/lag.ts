@@ -23,13 +23,13 @@ export class LagCheck {
     this.#since = new Map(peers.map((peer) => [peer, this.#since.get(peer) ?? now]))
     for (const [peer, since] of this.#since) {
       if (now < since + patienceMs) continue
-      if (peer === view.name) this.#report(peer, `this peer lags behind the updates of ${firstFew(owners)}`)
-      else this.#report(peer, `${peer} lags behind the updates of this peer`)
+      if (peer === view.name) this.#report(peer, `this peer is lagging behind the updates from ${firstFew(owners)}`)
+      else this.#report(peer, `${peer} is lagging behind this peer's updates`)
     }
   }
 
   #report(subject: string, cause: string): void {
-    const remedy = 'if it lasts, write less, or check the bandwidth and the event loop of the peer that lags'
+    const remedy = "if this persists, write less, or check the lagging peer's bandwidth and event loop"
     this.#deps.problems.report({ kind: 'lag', subject, cause, remedy }, conditionLastsMs)
   }
 }

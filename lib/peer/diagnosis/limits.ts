@@ -28,7 +28,12 @@ export class LimitCheck {
     const { refused } = view.stats
     const { own, members } = view.census(now)
     this.#compare('maxStateBytes', own.stateBytes, config.maxStateBytes, 'delete keys, or raise it on all peers')
-    this.#compare('maxEventBytes', own.eventBytes, config.maxEventBytes, 'shorten durationMS of events, or raise it')
+    this.#compare(
+      'maxEventBytes',
+      own.eventBytes,
+      config.maxEventBytes,
+      'shorten the durationMS of events, or raise it',
+    )
     this.#compare('maxSharedBytes', shared.valueBytes, shared.limitBytes, 'delete entries, or raise it on all peers')
     this.#compare('maxPeers', members.alive + members.suspect - 1, config.maxPeers, 'raise it on all peers')
     if (refused === this.#refused) return
@@ -36,7 +41,7 @@ export class LimitCheck {
     problems.report({
       kind: 'limit',
       subject: 'backlog',
-      cause: 'a limit is reached: writes failed with ERR_OVERLOAD, because too much waits to be sent',
+      cause: 'a limit is reached: writes failed with ERR_OVERLOAD, because the send backlog is full',
       remedy: backlogRemedy,
     })
   }

@@ -44,14 +44,14 @@ export class MissedEventCheck {
       return {
         kind: 'loss',
         subject: 'expired events',
-        cause: `events of ${sender} expired during a pause of ${paused === sender ? 'that' : 'this'} process`,
+        cause: `events from ${sender} expired during a pause of ${paused === sender ? 'that' : 'this'} process`,
         remedy: 'avoid the pause, or give the events a longer durationMS',
       }
     }
     return {
       kind: 'loss',
       subject: 'missed events',
-      cause: `events of ${sender} expired before they arrived here, unless a burst displaced them there`,
+      cause: `events from ${sender} expired before they arrived here, unless a burst displaced them there`,
       remedy: 'look for a stall or network outage longer than their durationMS, and for a limit logged by the sender',
     }
   }

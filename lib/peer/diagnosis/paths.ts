@@ -76,7 +76,7 @@ export class PathCheck {
           kind: 'address',
           subject: peer,
           cause: `the peer ${peer} is alive, but this peer cannot connect to that address`,
-          remedy: 'correct its option address, open its port for TCP and UDP, or set addressMap here',
+          remedy: 'correct its address option, open its port for TCP and UDP, or set addressMap on this peer',
         },
         conditionLastsMs,
       )
@@ -108,8 +108,9 @@ export class PathCheck {
         subject: '',
         cause: `${firstFew(peers)} cannot reach this peer at its address ${name}`,
         remedy: isLocal(name)
-          ? 'set the option address to one that other machines can dial'
-          : 'set the option address to one that the others can dial, check bind, and open the port for TCP and UDP',
+          ? 'set the address option to one that other machines can reach'
+          : 'set the address option to one that the other peers can reach, check bind, and open the port for TCP ' +
+            'and UDP',
       },
       conditionLastsMs,
     )
@@ -135,8 +136,8 @@ export class PathCheck {
       {
         kind: 'udp',
         subject: '',
-        cause: `UDP is blocked: datagrams to ${firstFew(mute.map(([peer]) => peer))} get no answer, while TCP works`,
-        remedy: 'open the ports of the peers for UDP in both directions, or set udp: false on all peers',
+        cause: `UDP is blocked: datagrams to ${firstFew(mute.map(([peer]) => peer))} get no response, while TCP works`,
+        remedy: "open the peers' ports for UDP in both directions, or set udp: false on all peers",
       },
       conditionLastsMs,
     )

@@ -55,10 +55,10 @@ export class RefusalCheck {
         return found(
           cause,
           'belongs to another cluster',
-          'give all peers the same option cluster, or correct the seeds',
+          'give all peers the same cluster option, or correct the seeds',
         )
       case 'blocked':
-        return found('tcp', 'cannot be reached by TCP', blockedRemedy)
+        return found('tcp', 'cannot be reached over TCP', blockedRemedy)
       case 'size:entries':
         return limit('give all peers the same limits')
       case 'limit:peers':
@@ -66,15 +66,19 @@ export class RefusalCheck {
       case 'limit:connections':
         return limit('find the client or proxy that is opening these connections')
       case 'security:clock':
-        return found('clock', 'has another time', 'synchronize the clocks, for example with NTP')
+        return found('clock', 'has clock skew', 'synchronize the clocks, for example with NTP')
       case 'security:name':
-        return found('address', 'uses the same address as this peer', 'give each peer its own option address or port')
+        return found('address', 'uses the same address as this peer', 'give each peer its own address option or port')
       case 'security:closed':
-        return found('key', 'rejects connections', 'check its log, and that the options network, tls and cluster match')
+        return found('key', 'rejects connections', 'check its log, and that the network, tls and cluster options match')
       case 'security':
         return this.#deps.view.config.identified
-          ? found('key', 'fails the check of certificates', 'give all peers valid certificates of one authority in tls')
-          : found('key', 'has another key, or none', 'give all peers the same options network and cluster')
+          ? found(
+              'key',
+              'fails certificate verification',
+              'give all peers valid tls certificates from the same authority',
+            )
+          : found('key', 'has another key, or none', 'give all peers the same network and cluster options')
       default:
         // A replay is no problem either, because networks duplicate datagrams.
         return undefined

@@ -79,10 +79,10 @@ export class StandstillCheck {
       {
         kind: 'tcp',
         subject: '',
-        cause: `heartbeats of ${firstFew(peers)} arrive, but state and other large messages do not get through`,
+        cause: `heartbeats from ${firstFew(peers)} arrive, but state and other large messages do not get through`,
         remedy: peers.every(this.#lacksDescriptors)
           ? 'raise the file descriptor limit of the peer that reports EMFILE'
-          : 'check that firewalls pass TCP in both directions, and that the MTU fits the path, as in a tunnel',
+          : 'check that firewalls allow TCP in both directions, and that the MTU fits the path, as in a tunnel',
       },
       conditionLastsMs,
     )

@@ -14,5 +14,7 @@ export function reportAborted(port: PeerPort, lost: LostThing, name: string, cou
 }
 
 export function remedyOfStop({ stops }: PeerPort): string {
-  return stops.isFinishing ? 'pass a longer grace to stop()' : 'stop with peer.stop({ grace }) and enough time'
+  return stops.isFinishing
+    ? 'pass a longer grace to stop()'
+    : 'call peer.stop({ grace }) with a long enough grace period'
 }

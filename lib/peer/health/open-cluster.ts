@@ -11,7 +11,7 @@ export function warnIfOpen({ bind, security, transport, gossip }: Settings, repo
   const isOwn = isLoopback(bind) || security !== undefined || gossip.cluster !== defaultConfig.cluster
   if (isOwn || transport !== undefined) return
   const cause =
-    'cluster should be a name of your own when other machines can reach the peer, ' +
-    `got the default ${JSON.stringify(gossip.cluster)} without network or tls: two such clusters merge when they meet`
+    'cluster should be set to a unique name when other machines can reach the peer, got the default ' +
+    `${JSON.stringify(gossip.cluster)} without network or tls: two such clusters merge if they ever connect`
   reporter.report({ code: 'ERR_OPTION', subject: 'open cluster', cause })
 }

@@ -170,7 +170,7 @@ class Spanned implements CallSpan {
 }
 
 function detailsOf(error: unknown): { code: string | undefined; name: string; message: string } {
-  if (!(error instanceof Error)) return { code: undefined, name: '_OTHER', message: 'something that is no Error' }
+  if (!(error instanceof Error)) return { code: undefined, name: '_OTHER', message: 'a value that is not an Error' }
   const { code } = error as { code?: unknown }
   return { code: typeof code === 'string' ? code : undefined, name: error.name, message: error.message }
 }

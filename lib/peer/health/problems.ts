@@ -160,7 +160,7 @@ export class Problems implements ReportSink {
       this.revision++
       // Losses and warnings get no line that says "over", because time does not undo them.
       if (problem.kind === 'loss' || problem.kind === 'warning') continue
-      this.#log('info', `over, ${Math.round((now - beganAt) / 1_000)} s after it was reported: ${problem.cause}`)
+      this.#log('info', `resolved ${Math.round((now - beganAt) / 1_000)} s after it was reported: ${problem.cause}`)
     }
   }
 

@@ -6,7 +6,7 @@ const loss = { code: 'ERR_STOPPED', subject: 'stop', lost: 'writes' } as const
 /** The peer has run, and its seeds name another peer. */
 export function reportUnshared(name: string, reporter: Reporter): void {
   const cause = `${name} has stopped, and its last writes reached no peer`
-  reporter.report({ ...loss, cause, remedy: 'check that a seed runs and accepts this peer' })
+  reporter.report({ ...loss, cause, remedy: 'check that a seed is running and accepts this peer' })
 }
 
 /** The stop has come before the peer could dial a seed. */

@@ -142,10 +142,10 @@ export class UserServer implements PortServer {
         if (!port.isRunning) return
         if (this.#clients.isOpen) this.#close(() => (Object.getPrototypeOf(server) as HTTPServer).close.call(server))
         const { count } = requests
-        const cause = `${port.name} stopped before its server had answered all requests`
+        const cause = `${port.name} stopped before its server had responded to all requests`
         const remedy =
-          'raise the option grace of stop(). Before it, end long polls and endless responses, and from then on ' +
-          'answer new ones at once, as their clients ask again'
+          'raise the grace option of stop(). Before stopping, close long polls and streaming responses, and ' +
+          'respond to new ones immediately, because their clients will retry'
         port.reporter.report({ code: 'ERR_STOPPED', subject: 'server', cause, remedy, lost: 'requests', count })
         requests.abort()
       },
@@ -240,6 +240,6 @@ export function checkIdle(server: SharedServer): void {
 }
 
 function alreadyListening(what: string): TelepathineError {
-  const rule = 'must not listen, because the peer listens for it: leave out its listen()'
+  const rule = 'must not be listening, because the peer listens on its behalf: remove its listen() call'
   return new TelepathineError('ERR_OPTION', `${what} ${rule}`)
 }

@@ -63,7 +63,7 @@ export class BrokerClient {
     // amqplib has no time limits for a broker that accepts a connection and then stays silent
     const abort = (this.#connecting = new AbortController())
     const abortIn = (ms: number): NodeJS.Timeout =>
-      setTimeout(() => abort.abort(new Error('the broker does not answer')), ms)
+      setTimeout(() => abort.abort(new Error('the broker is not responding')), ms)
     let timer = abortIn(persistMs)
     try {
       const model = await unlessAborted(connect(abort.signal), abort.signal)

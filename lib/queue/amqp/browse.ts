@@ -41,7 +41,7 @@ export async function browse(
   const { isWanted = () => true, limit = Infinity, take = async () => false } = options
   const messages: ConsumeMessage[] = []
   const [first, last] = [newMark(), newMark()].map((mark) => markPrefix + mark) as [string, string]
-  const reading = new Reading(readingMs, `${queue} is being read by others`)
+  const reading = new Reading(readingMs, `${queue} is being read by other consumers`)
   const publish = (messageId: string): Promise<void> =>
     connection.publish('', queue, new Uint8Array(0), markOptions(messageId))
   const renewals = new Renewals(queue, first)

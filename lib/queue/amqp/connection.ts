@@ -106,8 +106,8 @@ export class BrokerConnection {
 
   #silenceReason(): string {
     return this.#blockedBy === undefined
-      ? 'the broker does not answer'
-      : `the broker accepts no messages: ${this.#blockedBy}`
+      ? 'the broker is not responding'
+      : `the broker is not accepting messages: ${this.#blockedBy}`
   }
 
   /** Opens a channel, and closes it again if `prepare` fails. */

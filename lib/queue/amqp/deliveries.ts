@@ -283,7 +283,7 @@ export class BrokerDeliveries {
   /** Renews the TTL of a job's key. */
   async #renewKey({ token, header: { isKeyed, jobId } }: BrokerDelivery): Promise<void> {
     const isValid = !isKeyed || (await this.#deps.keys.isValid(token, jobId))
-    if (isValid === false) log('%s: its key has expired, and belongs to another job now', token)
+    if (isValid === false) log('%s: its key has expired, and now belongs to another job', token)
   }
 
   /** Renews the keys of all held jobs, so that they stay known however long a job runs. */

@@ -56,7 +56,7 @@ export class OutcomeStream {
     // RabbitMQ 4.3 answers with milliseconds, earlier versions with the declared text, such as `60s`
     const seconds = typeof kept === 'number' ? kept / 1_000 : Number.parseInt(kept, 10)
     if (seconds * 1_000 >= this.#keepMs) return
-    const dropped = `RabbitMQ drops outcomes after ${seconds}s, with which ${this.#queue} was created`
+    const dropped = `RabbitMQ drops outcomes after ${seconds}s, the retention that ${this.#queue} was created with`
     const cause = `keep is ${this.#keepMs} ms, but ${dropped}`
     reportToAll({ code: 'ERR_OPTION', subject: cause, cause, remedy: 'lower keep, or delete that stream' })
   }

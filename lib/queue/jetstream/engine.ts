@@ -203,7 +203,7 @@ export class JetStreamEngine implements Engine {
   /** Calls `lost` if the client gives up the connection, unless the engine is closed. */
   onLost(lost: (why: Error) => void): void {
     void this.#nc.closed().then((cause) => {
-      if (!this.#isClosed) lost(new Error('the connection to JetStream was given up', { cause }))
+      if (!this.#isClosed) lost(new Error('gave up on the connection to JetStream', { cause }))
     })
   }
 
@@ -234,7 +234,7 @@ export class JetStreamEngine implements Engine {
     let leftover: StoredMessage | undefined
     // the stream refuses a second job with the same key, but only until the first one is done
     for (let tries = 0; (await this.outcome(token)) === undefined; tries++) {
-      if (tries === triesMax) throw new TelepathineError('ERR_QUEUE', `JetStream keeps refusing the job ${token}`)
+      if (tries === triesMax) throw new TelepathineError('ERR_QUEUE', `JetStream keeps rejecting the job ${token}`)
       if ((await this.#messages.publish(subject, bytes, headers, { lastSubjectSequence: leftover?.seq ?? 0 })) > 0) {
         if (leftover !== undefined) await this.#messages.remove('jobs', leftover.seq)
         return 'stored'

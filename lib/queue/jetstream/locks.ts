@@ -255,7 +255,7 @@ class HeldLock implements EngineLock {
 
   /** @param sentAt the send time of the last message that the server stored */
   #endAt(sentAt: number): NodeJS.Timeout {
-    return setTimeout(() => this.#lose('JetStream did not answer in time'), sentAt + holdMs - performance.now())
+    return setTimeout(() => this.#lose('JetStream did not respond in time'), sentAt + holdMs - performance.now())
   }
 
   #renewIn(ms: number): NodeJS.Timeout {
@@ -275,7 +275,7 @@ class HeldLock implements EngineLock {
       } else if (await this.#isMine()) {
         nextMs = 0
       } else {
-        return this.#lose('another process has the lock')
+        return this.#lose('another process holds the lock')
       }
     } catch (error) {
       log('%s: %O', subject, error)

@@ -228,7 +228,8 @@ export class Messages {
     }
     if (!this.isReplicated) return seq
     const first = await this.next(kind, subject, after + 1)
-    if (first === undefined) throw new TelepathineError('ERR_QUEUE', 'JetStream lacks a message that it has stored')
+    if (first === undefined)
+      throw new TelepathineError('ERR_QUEUE', 'JetStream is missing a message that it had stored')
     return first.seq === seq ? seq : undefined
   }
 

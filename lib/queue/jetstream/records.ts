@@ -190,7 +190,7 @@ export class StreamRecords {
 
   async #addLeft({ name, seq, message, seenAt }: KnownRecord): Promise<void> {
     if (performance.now() - seenAt < leftMs) return
-    log('%s: a process has left %d jobs', name, message.jobs.length)
+    log('%s: a process left %d jobs behind', name, message.jobs.length)
     // the records stay readable while the server refuses jobs
     await this.#store(name, message.bytes, message.jobs, seq).catch((error: unknown) => log('%s: %O', name, error))
   }

@@ -65,7 +65,7 @@ export class NatsRequests {
         return
       }
       this.#pending.delete(serial)
-      reject(Object.assign(new Error(`no answer within ${this.#timeoutMs} ms`), { code: ServerCode.noAnswer }))
+      reject(Object.assign(new Error(`no response within ${this.#timeoutMs} ms`), { code: ServerCode.noAnswer }))
     }
   }
 }

@@ -214,7 +214,7 @@ export class Streams {
     const update = updateFor(stream, info)
     if (update !== undefined) await this.#jsm.streams.update(name, update)
     if (republish === undefined || info.config.republish?.dest === republish.dest) return
-    throw new TelepathineError('ERR_QUEUE', `stream ${name} has to republish ${republish.src} to ${republish.dest}`)
+    throw new TelepathineError('ERR_QUEUE', `stream ${name} must republish ${republish.src} to ${republish.dest}`)
   }
 
   async #inspect(name: string): Promise<StreamInfo> {

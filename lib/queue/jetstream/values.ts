@@ -83,7 +83,7 @@ export class StreamValues implements EngineValues {
       const seq = await this.#publish(subject, messageOf(bytes), after)
       if (seq !== undefined) return bytes === undefined ? 0 : seq
     }
-    throw new TelepathineError('ERR_QUEUE', `JetStream refused a value ${triesMax} times`)
+    throw new TelepathineError('ERR_QUEUE', `JetStream rejected a value ${triesMax} times`)
   }
 
   /** Resolves to the sequence number; to undefined if it is certain that the message does not count. */

@@ -92,7 +92,10 @@ export class Environment implements Table {
       throw error
     })
     if (found.length > 0) {
-      throw redactedError('ERR_OPTION', `backup folder must be new or empty, got ${folder} with ${found[0]}`)
+      throw redactedError(
+        'ERR_OPTION',
+        `backup directory must be new or empty, got ${folder}, which contains ${found[0]}`,
+      )
     }
     const temporary = `${folder}.${process.pid}-${++backups}.tmp`
     try {
@@ -140,7 +143,7 @@ export class Environment implements Table {
       const cause = await causeOf(error)
       // the code does not say whether LMDB still works: ENOSPC and EIO occur in both cases
       if (!isUsable(database)) {
-        this.#fault = new TelepathineError('ERR_QUEUE', `the queue is opened again: ${String(cause)}`, { cause })
+        this.#fault = new TelepathineError('ERR_QUEUE', `the queue is being reopened: ${String(cause)}`, { cause })
       }
       throw cause
     }

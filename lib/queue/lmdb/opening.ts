@@ -114,9 +114,9 @@ export class Opening {
     for (const socket of asked) socket.destroy()
     throw new TelepathineError(
       'ERR_QUEUE',
-      `a process in another pid namespace, also with id ${process.pid}, has it ` +
-        'open; LMDB needs distinct ids: let containers that share a folder share a pid namespace ' +
-        '(docker run --pid, shareProcessNamespace in Kubernetes)',
+      `a process in another pid namespace, also with id ${process.pid}, has it open; LMDB needs distinct ids: let ` +
+        'containers that share a directory share a pid namespace (docker run --pid, shareProcessNamespace in ' +
+        'Kubernetes)',
     )
   }
 

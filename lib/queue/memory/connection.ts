@@ -82,7 +82,7 @@ export class MemoryConnection implements EmbeddedHost {
   }
 
   refresh(): void {
-    if (this.#deps.faults().isAway) throw new TelepathineError('ERR_QUEUE', 'the queue is out of reach (isAway)')
+    if (this.#deps.faults().isAway) throw new TelepathineError('ERR_QUEUE', 'the queue is unreachable (isAway)')
   }
 
   notify(lines: readonly string[]): void {

@@ -87,7 +87,7 @@ export class Database {
         // A serialization failure and a deadlock both roll the statement back, so repeating it is safe.
         if (codeOf(error) === serializationFailure && !this.#isStrict) this.#isStrict = true
         else if (codeOf(error) !== deadlock) throw error
-        log('repeating %s: %O', name, error)
+        log('retrying %s: %O', name, error)
         return run(query)
       }
     }

@@ -39,8 +39,8 @@ export function nextPauseMs(lastMs: number, count: number): number {
 /** @throws TelepathineError `ERR_OPTION` if the schema has the functions of release 1.2.0 */
 export function checkDeduping({ version, schema }: Installed): void {
   if (version > 1) return
-  const remedy = 'let its owner run the SQL that "telepathine sql <name>" prints, and restart'
-  throw new TelepathineError('ERR_OPTION', `dedupe needs an upgrade of the schema ${schema}: ${remedy}`)
+  const remedy = 'have its owner run the SQL that "telepathine sql <name>" prints, and restart'
+  throw new TelepathineError('ERR_OPTION', `dedupe requires an upgrade of the schema ${schema}: ${remedy}`)
 }
 
 /**

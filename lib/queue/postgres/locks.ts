@@ -128,7 +128,7 @@ export class Locks implements StepPart {
     if (tries.length > 0) args.tried_locks = tries
     return ({ granted = [], unknown = [], behind = [] }) => {
       this.#failure = undefined
-      for (const [id] of unknown) this.#lose(id, 'the lease of the lock has ended')
+      for (const [id] of unknown) this.#lose(id, "the lock's lease has expired")
       // If the lease was in doubt during the step, a granted lock may already belong to another process.
       const doubted = new Set(term !== undefined && term === this.#lease.term ? [] : granted.map(([id]) => id))
       if (doubted.size > 0) this.#tryAfterRenewal(doubted)

@@ -25,7 +25,7 @@ export async function setUp(query: Query, name: string): Promise<[Installed, isS
     `select current_setting('server_version'), current_setting('transaction_isolation')`,
   )
   if (Number.parseInt(String(server), 10) < serverVersionMin) {
-    throw new TelepathineError('ERR_QUEUE', `PostgreSQL must have version ${serverVersionMin} or later, got ${server}`)
+    throw new TelepathineError('ERR_QUEUE', `PostgreSQL must be version ${serverVersionMin} or later, got ${server}`)
   }
   const isStrict = isolation !== 'read committed'
 
@@ -75,7 +75,7 @@ async function checkFormat(query: Query, schema: string): Promise<boolean> {
 }
 
 function notCreated(name: string, cause: unknown): TelepathineError {
-  const remedy = `let the owner of the database run the SQL that "telepathine sql ${name}" prints`
+  const remedy = `have the database owner run the SQL that "telepathine sql ${name}" prints`
   const message = `PostgreSQL: the schema ${schemaOf(name)} cannot be created (${messageOf(cause)}): ${remedy}`
   return new TelepathineError('ERR_QUEUE', message, { cause })
 }

@@ -36,8 +36,11 @@ type ItemAnswer = [
 export function storesOf(functions: Functions, { schema, version, obstacle }: Installed): EngineStores {
   const call = async <Row>(name: string, args: unknown): Promise<Row[]> => {
     if (version > 1) return functions.call<Row>(name, args)
-    const remedy = 'let its owner run the SQL that "telepathine sql" prints for this queue, and restart'
-    throw new TelepathineError('ERR_QUEUE', `stores need an upgrade of the schema ${schema} (${obstacle}): ${remedy}`)
+    const remedy = 'have its owner run the SQL that "telepathine sql" prints for this queue, and restart'
+    throw new TelepathineError(
+      'ERR_QUEUE',
+      `stores require an upgrade of the schema ${schema} (${obstacle}): ${remedy}`,
+    )
   }
   const use = async (requests: ItemRequest[]): Promise<ItemAnswer[]> => {
     requests.forEach((request, at) => (request.at = at))

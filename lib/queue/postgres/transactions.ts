@@ -63,7 +63,7 @@ export function transactionsOf(engine: Engine, installed: Installed, notices: En
           result = await client.query(statement, [JSON.stringify({ ...args, ...piece }), payload])
         }
         if ('id' in job && stagedIn(result) === undefined) {
-          throw refuse('client', client, 'an object whose query() resolves to the rows, as they have the token')
+          throw refuse('client', client, 'an object whose query() resolves to the rows, because they contain the token')
         }
         if (pauseMs > firstStepMs) stepIn(firstStepMs)
         const staged = stagedIn(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }

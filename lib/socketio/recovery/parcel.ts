@@ -84,5 +84,5 @@ export function unpack(parcel: Parcel, packedAt: number): ClientSession[] {
 }
 
 function leftOut(reason: string, code: 'ERR_VALUE' | 'ERR_TOO_LARGE'): void {
-  warnOnce(`recovery ${code}`, `A Socket.IO client cannot recover at another server: ${reason}`, code)
+  warnOnce(`recovery ${code}`, `A Socket.IO client cannot recover on another server: ${reason}`, code)
 }

@@ -83,7 +83,7 @@ export class Caller {
     const { client } = this.#router
     chunks.begin({
       consumed: (cost) => call !== undefined && client.consumed(call, cost),
-      cancel: () => call !== undefined && client.abandon(call, 'the reader has left'),
+      cancel: () => call !== undefined && client.abandon(call, "the stream's reader was closed"),
     })
     return chunks
   }
@@ -226,7 +226,7 @@ export class Caller {
     if (this.state === 'stopped') throw stoppedError()
     const { port } = this.#router
     if (port.isRunning) return
-    throw new TelepathineError('ERR_STOPPED', `${port.peer.name} does not run: start() it and wait for ready()`)
+    throw new TelepathineError('ERR_STOPPED', `${port.peer.name} is not running: call start() and wait for ready()`)
   }
 }
 

@@ -39,7 +39,7 @@ export class Gathering<T = unknown> implements Gathered<T> {
 
   return(): Promise<IteratorResult<GatherOutcome<T>>> {
     this.#queue.clear()
-    this.#cancel('the reader has left')
+    this.#cancel("the stream's reader was closed")
     return Promise.resolve(iteratorEnd)
   }
 

@@ -39,7 +39,7 @@ export class PendingLimit {
 
   /** @throws TelepathineError `ERR_OVERLOAD` when there is no room for another call */
   check(): void {
-    if (this.pending >= this.#pendingMax) throw this.#full(`${this.pending} calls under way`)
+    if (this.pending >= this.#pendingMax) throw this.#full(`${this.pending} calls in flight`)
   }
 
   /**
@@ -77,7 +77,7 @@ export class PendingLimit {
       },
     }
     const onTimeout = (): void => {
-      call.fail(new TelepathineError('ERR_TIMEOUT', `the call waited ${timeoutMs} ms for room`))
+      call.fail(new TelepathineError('ERR_TIMEOUT', `the call waited ${timeoutMs} ms for capacity`))
     }
     const cancelTimer = afterLong(this.#clock, timeoutMs, onTimeout)
     if (signal?.aborted === true) return aborted()
@@ -111,8 +111,8 @@ export class PendingLimit {
     this.#problems?.report({
       kind: 'limit',
       subject: 'maxPending',
-      cause: `the limit maxPending is reached, and calls fail with ERR_OVERLOAD: ${what}`,
-      remedy: 'call with wait: true, add workers, or raise it',
+      cause: `the maxPending limit is reached, so calls fail with ERR_OVERLOAD: ${what}`,
+      remedy: 'call with wait: true, add workers, or raise maxPending',
     })
     return new TelepathineError('ERR_OVERLOAD', `maxPending is ${this.#pendingMax}, got ${what}`)
   }

@@ -76,11 +76,11 @@ export class JobRunner {
       code: 'ERR_PEER_LOST',
       subject: 'quarantined jobs',
       cause:
-        `jobs that have lost their worker twice, such as ${example}, begin one at a time in each process, ` +
-        'and long ones at one a minute',
+        `jobs that have lost their worker twice, such as ${example}, start one at a time in each process, and long ` +
+        'ones at a rate of one per minute',
       remedy:
-        'a deploy without a handler for SIGTERM counts as a crash, so await peer.stop({ grace }) on that signal. ' +
-        'Otherwise find out why workers crash; a job that causes it becomes a dead letter',
+        'a deploy without a SIGTERM handler is treated as a crash, so await peer.stop({ grace }) on that signal. ' +
+        'Otherwise, find out why workers crash; a job that causes crashes becomes a dead letter',
     })
   }
 

@@ -121,7 +121,7 @@ export class JobStore {
   async blob({ blob }: StoredValue): Promise<Uint8Array | undefined> {
     if (blob === undefined) return undefined
     const bytes = await this.engine.blob(blob)
-    if (bytes === undefined) throw new TelepathineError('ERR_VALUE', `the blob ${blob} of the job is gone`)
+    if (bytes === undefined) throw new TelepathineError('ERR_VALUE', `the job's blob ${blob} is missing`)
     return bytes
   }
 

@@ -38,7 +38,7 @@ export class Producer {
   async enqueue(name: string, input: unknown, options: EnqueueOptions): Promise<string> {
     const port = this.#port
     if (!port.isRunning) {
-      throw new TelepathineError('ERR_STOPPED', `${port.peer.name} does not run: start() it and wait for ready()`)
+      throw new TelepathineError('ERR_STOPPED', `${port.peer.name} is not running: call start() and wait for ready()`)
     }
     nameBytes('name', name, 'ERR_KEY')
     const settings = enqueueSettings(options, this.#store.engine.priorityMax, port.clock.wall())
@@ -112,7 +112,7 @@ export class Producer {
     const { isInTransaction, unknown, token = job.token } = await transactions.add(client, added, blob)
     if (!isInTransaction) {
       const remedy = 'pass the connection that ran BEGIN, not a pool'
-      const cause = `client of ${describe(service)} is in no transaction, so a rollback cannot remove the job`
+      const cause = `the client for ${describe(service)} is not in a transaction, so a rollback cannot remove the job`
       warnOnce(`client ${service}`, `${cause}: ${remedy}`)
     }
     // The job is already added, so a failure of this check must not fail `enqueue`.

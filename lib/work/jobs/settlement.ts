@@ -55,12 +55,12 @@ export class Settlement {
     this.#port.reporter.report({
       code: 'ERR_TIMEOUT',
       subject: delivery.service,
-      cause: `the job ${delivery.token} of ${JSON.stringify(delivery.service)} expired before it was begun`,
-      remedy: 'add workers, or let it expire later',
+      cause: `the job ${delivery.token} of ${JSON.stringify(delivery.service)} expired before it started`,
+      remedy: 'add workers, or set a later expiry',
       lost: 'jobs',
       isHeard: true,
     })
-    return this.#finish(delivery, job, this.#failure(delivery, 'ERR_TIMEOUT', 'the job expired before it was begun'))
+    return this.#finish(delivery, job, this.#failure(delivery, 'ERR_TIMEOUT', 'the job expired before it started'))
   }
 
   /** @param job undefined if it cannot be read */
@@ -70,7 +70,7 @@ export class Settlement {
   }
 
   workersLost(delivery: Delivery, job: JobRecord): Promise<void> {
-    const message = `the worker was lost in the last attempt, number ${job.settings.attempts}`
+    const message = `the worker was lost during the last attempt (attempt ${job.settings.attempts})`
     return this.#bury(delivery, this.#failure(delivery, 'ERR_PEER_LOST', message))
   }
 
@@ -167,7 +167,7 @@ export class Settlement {
       subject: service,
       cause: `the job ${token} of ${JSON.stringify(service)} is a dead letter`,
       detail: reasonOf(jobError(failure)),
-      remedy: 'remove the cause, and call retry() with its token',
+      remedy: 'fix the cause, and call retry() with its token',
       lost: 'dead_letters',
       isHeard: this.#announce('dead', delivery, {
         input,

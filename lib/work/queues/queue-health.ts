@@ -66,7 +66,7 @@ export class QueueHealth {
   #reportSilence(ms: number): void {
     const { problems } = this.#port
     this.#lacksCause ||= problems.counts.queue === 0
-    problems.report(this.#findingOf(`no answer for ${ms / 1_000} s`), problemMs)
+    problems.report(this.#findingOf(`no response for ${ms / 1_000} s`), problemMs)
   }
 
   #findingOf(detail: string): Finding {
@@ -75,11 +75,11 @@ export class QueueHealth {
       kind: 'queue',
       subject: '',
       // further servers and the query may contain a password
-      cause: `the queue ${url.replace(/[,?].*/s, '')} fails`,
+      cause: `the queue ${url.replace(/[,?].*/s, '')} is failing`,
       detail,
       remedy: url.startsWith('file:')
-        ? 'check the free space and the permissions of its folder'
-        : 'check that its server runs, has free space, and accepts this peer',
+        ? 'check the free space and permissions of its directory'
+        : 'check that its server is running, has free space, and accepts this peer',
     }
   }
 }

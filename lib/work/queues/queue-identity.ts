@@ -202,9 +202,9 @@ export class QueueIdentity implements PeerObserver {
     const name = served ?? this.#led.find((each) => led.includes(each))
     if (name === undefined) return
     const cause =
-      `${peer} ${served === undefined ? 'leads' : 'serves'} ${describe(name)} from another queue than ` +
+      `${peer} ${served === undefined ? 'leads' : 'serves'} ${describe(name)} from a different queue than ` +
       `${this.#port.name} (${this.#queue.url}). Each queue has its own jobs, schedules, locks and leaders`
-    const remedy = 'open the same queue on all peers: one folder on one machine, or a server for several machines'
+    const remedy = 'open the same queue on all peers: one directory on one machine, or a server for several machines'
     const subject = `another queue ${this.#port.name} ${name}`
     this.#port.reporter.report({ code: 'ERR_QUEUE', subject, cause, remedy })
   }

@@ -94,7 +94,7 @@ export class Issuer {
       attempt: 1,
       code: 'ERR_TIMEOUT',
       record: undefined,
-      message: 'the job expired while it waited',
+      message: 'the job expired while waiting',
     })
     const control = need(this.#engine, 'control', 'a schedule')
     await Promise.all(left.map((token) => control.cancel(token, outcome)))
@@ -134,7 +134,7 @@ function keyOf({ id, service }: Schedule, atMs: number): string {
 
 function aheadWarning({ id, lastMs }: Schedule, nowMs: number): Report {
   const cause =
-    `the schedule ${describe(id)} has reached ${timeText(lastMs)}, but it is ${timeText(nowMs)} here: ` +
+    `the schedule ${describe(id)} has reached ${timeText(lastMs)}, but the local time is ${timeText(nowMs)} here: ` +
     'a clock is or was wrong'
   const remedy = 'times that already ran are skipped, unless you unschedule it and define it again'
   return { code: 'ERR_QUEUE', subject: 'schedule ahead', cause, remedy }

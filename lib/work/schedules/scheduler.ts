@@ -108,7 +108,11 @@ export class Scheduler {
     const definition = encodeDefinition({ ...rules, when, form, input })
     await this.#change(id, (known, { nowMs }) => {
       if (known !== undefined && known.name !== name) {
-        throw refuse('id', id, `unique in the queue (choose another, or unschedule that of ${describe(known.name)})`)
+        throw refuse(
+          'id',
+          id,
+          `unique in the queue (choose another, or unschedule the one for ${describe(known.name)})`,
+        )
       }
       if (known !== undefined && Buffer.compare(known.definition, definition) === 0) return undefined
       const { isPaused = false, token, issuedAt = 0 } = known ?? {}
@@ -296,9 +300,9 @@ export class Scheduler {
   async #restore(): Promise<void> {
     this.#store.forgetMark()
     const cause =
-      `the queue has lost its data. This process defines its ${this.#own.size} schedules again; ` +
-      'jobs, pauses, limits and the schedules of processes that have ended are gone'
-    const remedy = 'keep the queue on storage that outlasts a restart'
+      `the queue has lost its data. This process is redefining its ${this.#own.size} schedules; jobs, pauses, ` +
+      'limits and the schedules of processes that have exited are lost'
+    const remedy = 'keep the queue on storage that survives a restart'
     this.#deps.port.reporter.report({ code: 'ERR_QUEUE', subject: `lost queue ${this.#ownIdentity}`, cause, remedy })
     const { nowMs } = this.#clock.read()
     await this.#slices.map([...this.#own.values()], (schedule) => {

@@ -189,7 +189,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
 
   async emit(chunk: unknown): Promise<void> {
     if (this.#abortReason !== undefined) throw this.#abortReason as Error
-    if (this.isFinished) throw new TelepathineError('ERR_ABORTED', 'the call is over')
+    if (this.isFinished) throw new TelepathineError('ERR_ABORTED', 'the call has already finished')
     if (!this.isAwaited) this.#deps.unread(this)
     if (!this.isStream) {
       this.lastChunk = chunk
@@ -203,7 +203,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     const form = formOf(chunk)
     const bytes = this.#deps.encode(chunk, form)
     if (this.#queuedBytes + bytes.length > queuedBytesMax) {
-      const waiting = `${this.#queuedBytes} bytes wait for a slow caller`
+      const waiting = `${this.#queuedBytes} bytes are waiting for a slow caller`
       throw new TelepathineError('ERR_OVERLOAD', `${waiting}; await the promise of emit()`)
     }
     await new Promise<void>((sent) => {

@@ -31,7 +31,7 @@ export class PushReports {
     if (signal.aborted) return
     const name = JSON.stringify(service.name)
     const isInvalid = isInvalidInput(thrown)
-    const mend = isInvalid ? 'correct the sender' : 'catch errors in the handler'
+    const mend = isInvalid ? 'fix the sender' : 'catch errors in the handler'
     this.#port.reporter.report({
       code: isInvalid ? 'ERR_VALUE' : 'ERR_HANDLER',
       lost: 'pushes',
@@ -39,7 +39,7 @@ export class PushReports {
       isHeard: true,
       subject: service.name,
       cause: isInvalid
-        ? `${name} refused the input of a push from ${session.name}`
+        ? `${name} rejected the input of a push from ${session.name}`
         : `the handler of ${name} threw for a push from ${session.name}`,
       detail: shortMessageOf(thrown),
       remedy: `a push is not repeated: ${mend}, or use request() or enqueue()`,

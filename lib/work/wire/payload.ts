@@ -44,7 +44,7 @@ export function encodePayload(value: unknown, form: Form, bytesMax: number): Bor
   if (form === Form.encoded && !isEncoded) return encodeValue(value, bytesMax)
   const bytes = isEncoded ? value.bytes : (value as Uint8Array)
   if (bytes.length <= bytesMax) return bytes
-  throw new TelepathineError('ERR_TOO_LARGE', `value must have at most ${bytesMax} bytes, got ${bytes.length}`)
+  throw new TelepathineError('ERR_TOO_LARGE', `value must be at most ${bytesMax} bytes, got ${bytes.length}`)
 }
 
 /** @throws TelepathineError `ERR_VALUE` */
