@@ -59,7 +59,7 @@ t.test('signed code reaches all peers, including later ones', async (t) => {
   const hash = await deployed(a.host, source, 'zoo', 1, keys.privateKey)
   const order = a.host.run('zoo/echo', { hash })
   await settled([a, b], 'zoo/echo', order, ({ state, version }) => state === 'running' && version === 1)
-  await settled([stranger], 'zoo/echo', order, failed(/accepts no code/))
+  await settled([stranger], 'zoo/echo', order, failed(/does not accept deployments/))
   await a.host.stop()
   await a.peer.stop()
   const late = await hosted(t, { deployKeys: deployKeys_ }, [b.peer.name])
@@ -82,7 +82,10 @@ t.test('refuses and reports unsigned, changed and old code', async (t) => {
   await deployed(a.host, source, 'zoo', 5, keys.privateKey)
   await t.rejects(deployed(a.host, source, 'zoo', 4, keys.privateKey), denied(/at least 5, got 4/))
   const closed = await hosted(t)
-  await t.rejects(deployed(closed.host, source, 'zoo', 9, keys.privateKey), { code: 'ERR_DENIED', message: /no code/ })
+  await t.rejects(deployed(closed.host, source, 'zoo', 9, keys.privateKey), {
+    code: 'ERR_DENIED',
+    message: /not accept deployments/,
+  })
   const { packApp, deployApp } = await import('../../lib/apps/index.js')
   await writeFiles(source, { 'echo.js': echo('6') })
   await using packed = await packApp(source)
@@ -118,10 +121,13 @@ t.test('all peers hear of a refused archive with links or outside paths', async 
   const heard: unknown[] = []
   b.peer.hear('apps:refused', (data) => heard.push(data))
   const cases: readonly (readonly [Entry, RegExp])[] = [
-    [{ path: 'w.js', type: 'SymbolicLink', linkpath: '/etc/passwd' }, /must be a file or a folder, got a SymbolicLink/],
-    [{ path: 'w.js', type: 'Link', linkpath: '../../secret' }, /"w.js" must be a file or a folder, got a Link/],
-    [{ path: '../w.js', body: 'x' }, /"..\/w.js" has the part ".."/],
-    [{ path: 'a//w.js', body: 'x' }, /has an empty part/],
+    [
+      { path: 'w.js', type: 'SymbolicLink', linkpath: '/etc/passwd' },
+      /must be a file or a directory, got a SymbolicLink/,
+    ],
+    [{ path: 'w.js', type: 'Link', linkpath: '../../secret' }, /"w.js" must be a file or a directory, got a Link/],
+    [{ path: '../w.js', body: 'x' }, /"..\/w.js" has the segment ".."/],
+    [{ path: 'a//w.js', body: 'x' }, /has an empty segment/],
   ]
   for (const [n, [entry, message]] of cases.entries()) {
     const { archive, manifest } = await archiveOf(t, tarOf([entry]), 1)

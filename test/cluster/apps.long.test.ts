@@ -206,7 +206,7 @@ t.test('a large app: refusals come through, what is there is not sent again, and
   t.match(await start('--sign', 'private.pem', '--no-trial'), { code: 0, stdout: /running version 3\n/ })
   t.equal(await ask_(), '3')
   const back = await start('--sign', 'private.pem', '--rollback')
-  t.match(back, { code: 0, stdout: /goes back to what was version 2, as version 4\n[^]*running version 4\n/ })
+  t.match(back, { code: 0, stdout: /rolling back to version 2, redeployed as version 4\n[^]*running version 4\n/ })
   t.equal(await ask_(), '1')
   const again = ['start', `:${port}`, 'apps/big/w', '--sign', 'private.pem']
   const interrupted = new Command(t, top_, again, { TMPDIR: top_ })

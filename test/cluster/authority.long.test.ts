@@ -126,9 +126,9 @@ t.test('rekey warns of each certificate that peers refuse, and of no other', opt
     [certificate(root, [-9, -1]), /cert must be valid now, got "CN=peer", valid from/],
     [certificate(root, [0.1, 9]), /cert must be valid now/],
     [through(authority('late', [-9, -1], root)), /cert must be valid now, got "CN=late"/],
-    [{ ...plain, ca: authority('root').cert }, /cert must lead to an authority in ca.*"CN=root"/],
-    [{ ...below, ca: root.cert }, /cert must lead to an authority in ca.*"CN=middle"/],
-    [below, /ca must lead to a root.*"CN=middle"/],
+    [{ ...plain, ca: authority('root').cert }, /cert must chain to an authority in ca.*"CN=root"/],
+    [{ ...below, ca: root.cert }, /cert must chain to an authority in ca.*"CN=middle"/],
+    [below, /ca must chain to a root.*"CN=middle"/],
     [certificate(expired), /ca must .* be valid now, got "CN=expired"/],
     [certificate(root, undefined, 'extendedKeyUsage=serverAuth'), /cert must allow serverAuth and clientAuth/],
   ]

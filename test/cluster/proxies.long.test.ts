@@ -100,7 +100,7 @@ t.test('through the proxies of the guide', withoutChromium, async (t) => {
       await page.close()
     }
     await says(`http://${host}:${plain}/`, 'does not forward WebSockets')
-    await says(`http://other.localhost:${foreign}/`, 'a proxy whose host is in option http.hosts')
+    await says(`http://other.localhost:${foreign}/`, 'a proxy whose host is listed in the http.hosts option')
   })
 })
 

@@ -26,7 +26,7 @@ t.test('the reader takes Ms and MS alike, and leaves the given object as it is',
   t.strictSame(strict.read({ drainMs: 1, drainMS: undefined }), { drainMS: 1 })
   t.throws(() => strict.read({ drainMs: 1, drainMS: 2 }), {
     code: 'ERR_OPTION',
-    message: 'option drainMS is given twice, got 2 and 1 as drainMs',
+    message: 'option drainMS was specified twice, got 2 and 1 as drainMs',
   })
 })
 
@@ -76,7 +76,9 @@ t.test('a peer takes Ms and MS alike in all its options', async (t) => {
   const world = new World()
   const peer = world.peer().start()
   await world.settle(peer.ready())
-  t.throws(() => peer.map('m', { deletionMs: -1 } as object), { message: /^option deletionMS must be a duration/ })
+  t.throws(() => peer.map('m', { deletionMs: -1 } as object), {
+    message: /^option deletionMS must be a non-negative duration/,
+  })
   const began = world.now
   await world.settle(peer.stop({ drainMs: 200 } as object))
   t.ok(world.now - began >= 200, 'stop() drains')

@@ -9,7 +9,7 @@ for (const [runtime, name] of [
 ] as const) {
   t.test(`${name} refuses the option network at once, and names tls`, async (t) => {
     pretendRuntime(t, runtime)
-    const message = new RegExp(`^option network needs Node.js, because ${name} .*: use the option tls$`)
+    const message = new RegExp(`^option network requires Node.js, because ${name} .*: use the tls option$`)
     t.throws(() => new Telepathine(0, [], { network: 'the key of this network' }), { code: 'ERR_OPTION', message })
     t.doesNotThrow(() => new Telepathine(0, [], { tls: certificatesOf('one') }))
   })

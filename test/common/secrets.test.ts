@@ -39,7 +39,7 @@ t.test('a secret is hidden wherever it is in a message, and redacting twice chan
 
 t.test('the text around a secret remains', async (t) => {
   const cases = {
-    [`no folder /srv/${key}/apps`]: 'no folder /srv/…/apps',
+    [`directory /srv/${key}/apps`]: 'directory /srv/…/apps',
     [`got "${key.replace('-', '/').replace('_', '+')}="`]: 'got "…"',
     'got "amqp://me:p@ss/w?rd@broker:5672/jobs"': 'got "amqp://…@broker:5672/jobs"',
     'nats://s3cret@a:4222 is down': 'nats://…@a:4222 is down',

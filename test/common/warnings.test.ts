@@ -105,8 +105,8 @@ long('a process that ends while ready() waits for start() prints a warning', asy
   const args = [...transpiled, '--input-type=module', '--eval', source]
   // On Node.js 26, tap puts --no-warnings into NODE_OPTIONS.
   const { stderr } = await promisify(execFile)(process.execPath, args, { env: childEnv() })
-  t.match(stderr, /ready\(\) of 127\.0\.0\.1:4711 waits for start\(\), which was never called/)
-  t.equal(stderr.match(/waits for start/g)?.length, 1)
+  t.match(stderr, /ready\(\) of 127\.0\.0\.1:4711 is waiting for start\(\), which was never called/)
+  t.equal(stderr.match(/is waiting for start/g)?.length, 1)
 })
 
 long('a process that ends in another wait for start() prints a warning, unless the wait is over', async (t) => {
@@ -121,7 +121,7 @@ long('a process that ends in another wait for start() prints a warning, unless t
     new Telepathine(4716).watch('unread')`
   const args = [...transpiled, '--input-type=module', '--eval', source]
   const { stderr } = await promisify(execFile)(process.execPath, args, { env: childEnv() })
-  t.strictSame(stderr.match(/\w+\(\) of \S+(?= waits for start)/g), [
+  t.strictSame(stderr.match(/\w+\(\) of \S+(?= is waiting for start)/g), [
     'joined() of 127.0.0.1:4711',
     'waitFor() of 127.0.0.1:4712',
     'listen() of 127.0.0.1:4713',

@@ -14,7 +14,7 @@ t.test('a faulty definition is refused with its reason', async (t) => {
     [{ methods: { async *feed() {} } }, /got a generator/],
     [{ methods, state: {} }, /^state must be a function, got an object/],
     [{ methods, version: 2 }, /^migrate must be a function that converts earlier states to version 2/],
-    [{ methods, idleMS: -1 }, /^idleMS must be a duration/],
+    [{ methods, idleMS: -1 }, /^idleMS must be a non-negative duration/],
     [{ methods, onOpen() {} }, /^unknown option onOpen: the nearest known is open/],
   ]
   for (const [definition, message] of cases) {

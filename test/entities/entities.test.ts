@@ -135,7 +135,7 @@ t.test('bad arguments are refused with their reason', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const { work, entities } = cluster.members[0]!
   const type = defineEntity('counter', { methods: { read: () => 0 } })
-  t.throws(() => new Entities(work, type), { code: 'ERR_BUSY', message: /hosted here already/ })
+  t.throws(() => new Entities(work, type), { code: 'ERR_BUSY', message: /already hosted on this peer/ })
   t.throws(() => new Entities(work, { name: 'counter' }), { code: 'ERR_OPTION', message: /defineEntity/ })
   t.throws(() => new Entities(cluster.sim.peers[0] as never, type), { code: 'ERR_OPTION', message: /a Dispatcher/ })
   t.throws(() => new Entities(work, type, { leaseMS: 5 }), { code: 'ERR_OPTION', message: /leaseMS/ })
@@ -145,6 +145,6 @@ t.test('bad arguments are refused with their reason', async (t) => {
   const { engine } = await openQueue('memory:')
   const queue = new Queue('amqp://broker', Object.create(engine, { values: { value: undefined } }) as Engine)
   const rabbit = new Dispatcher(cluster.sim.add(), { queue })
-  t.throws(() => new Entities(rabbit, type), { code: 'ERR_OPTION', message: /a host of entities needs a queue / })
+  t.throws(() => new Entities(rabbit, type), { code: 'ERR_OPTION', message: /an entity host requires a queue / })
   t.ok(new Entities(rabbit, type, { host: false }))
 })

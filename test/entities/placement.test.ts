@@ -36,8 +36,8 @@ t.test('a host with another queue or none gets no entities and can still call, a
   })
   t.match(warnings.toSorted(), [
     /serves the entities of counter, .*Either side may have the up-to-date entity states/,
-    /hosts no entities of counter, .*another queue. Either side/,
-    /hosts no entities of counter, .*a queue, which this one lacks. Either side/,
+    /hosts no entities of counter, .*a different queue. Either side/,
+    /hosts no entities of counter, .*a queue, but this host has none. Either side/,
   ])
   const owners = await cluster.until(
     Promise.all(
@@ -90,7 +90,7 @@ t.test('a host with another queue stands by through a rolling restart, and after
   await cluster.until(Promise.all([cluster.at(0).stop(), cluster.at(1).stop()]))
   await sim.run(30_000)
   const error = await cluster.failure(cluster.at(2).get('tea', { timeout: 500 }).add())
-  t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false, message: /stand by/ })
+  t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false, message: /are on standby/ })
   cluster.add()
   t.equal(await cluster.until(tea.add()), 3)
 })
@@ -158,7 +158,7 @@ t.test('a host without a queue does not wait for hosts with one to take its stat
   const { cluster, tea } = await withFirstQueue()
   t.equal(await cluster.until(tea.read()), 0)
   const warnings = await warningsOf(() => cluster.until(cluster.at(0).stop()))
-  t.match(warnings, [/drops its states of counter, because they are not copied into a queue/])
+  t.match(warnings, [/is dropping its states of counter, because they are not copied into a queue/])
   t.equal(warnings.length, 1)
 })
 

@@ -135,7 +135,7 @@ t.test('replaces a folder by a file only if it is empty, and the reverse only wi
   await t.rejects(folder.write('a/b', bytes('b'), 1), { code: 'ERR_DENIED', message: /file "a" is in the way/ })
   t.equal(await folder.remove('a'), true)
   await folder.write('a/b', bytes('b'), 1)
-  await t.rejects(folder.write('a', bytes('a'), 1), { code: 'ERR_DENIED', message: /a folder is in the way/ })
+  await t.rejects(folder.write('a', bytes('a'), 1), { code: 'ERR_DENIED', message: /a directory is in the way/ })
   t.equal(await folder.remove('a'), false, 'a folder is not removed as if it were a file')
   t.strictSame(await filesOf(root), { 'a/b': 'b' })
   await folder.remove('a/b')

@@ -87,5 +87,5 @@ t.test('stays out of the working directory if HOME is empty', { skip: isWindows 
   const warnings = await warningsOf(
     async () => void (await SyncJournal.open('/homeless', 'test', undefined, () => true)),
   )
-  t.match(warnings, { length: 1, 0: /no home folder/ })
+  t.match(warnings, { length: 1, 0: /no home directory/ })
 })

@@ -769,7 +769,7 @@ for (const editor of ['a', 'b'] as const) {
       )
       swap(a.folder, backup)
       const error = await reported
-      t.match(error, { code: 'ERR_DENIED', message: /taken for outdated/ })
+      t.match(error, { code: 'ERR_DENIED', message: /treated as outdated/ })
       t.equal(readFileSync(error.path ?? '', 'utf8'), 'good')
     },
   )

@@ -71,7 +71,7 @@ t.test('older versions go before last copies, and a file above the bound displac
   await write('busy', '1', '2', '3', '4', '5')
   await write('large', 'x'.repeat(20_000), '')
   t.strictSame(await trashed(state), ['busy=3', 'busy=4', 'sub/quiet=1'])
-  t.match(warnings, [/"large" are not kept; raise the option trash.maxSize/])
+  t.match(warnings, [/"large" are not kept; raise the trash.maxSize/])
   await Promise.all(['a', 'c'].map((name) => write(name, '1', '2')))
   t.strictSame(await trashed(state), ['a=1', 'busy=4', 'c=1'])
   t.equal(readdirSync(top()).length, 3, 'no empty folder stays')
@@ -136,7 +136,7 @@ for (const Kind of [FileOutput, FileSync]) {
       const warnings = await receive(folder, { stateDirectory, trash })
       t.strictSame(await trashed(stateDirectory), trash === false ? [] : ['x=1', 'x=2'])
       t.strictSame(
-        warnings.map((text) => text.includes('inside the shared folder')),
+        warnings.map((text) => text.includes('inside the shared directory')),
         trash === false ? [] : [true],
       )
     }
@@ -153,7 +153,7 @@ for (const Kind of [FileOutput, FileSync]) {
       await new Promise((resolve) => share.once('written', resolve))
     })
     t.match(warnings.join(), /cannot be copied to the trash/)
-    t.equal(/inside the shared folder.*web server/.test(warnings.join()), Kind === FileSync)
+    t.equal(/inside the shared directory.*web server/.test(warnings.join()), Kind === FileSync)
     t.strictSame(Object.values(await filesOf(folder)).sort(), Kind === FileSync ? ['1', '2'] : ['2'])
   })
 

@@ -95,13 +95,13 @@ t.test('a machine with several addresses waits until the name lists a peer', asy
 t.test('a search without a result names the cause and the candidates', async (t) => {
   t.equal(
     await search(['peers:9000']).result(),
-    'ERR_ADDRESS: option address auto found no address: the look-up of ' +
+    'ERR_ADDRESS: option address auto found no address: the lookup of ' +
       'peers failed (ENOTFOUND); check the seeds, or set address to one of 172.17.0.1, 10.0.0.5, fd00::5',
   )
-  t.match(await search([]).result(), 'no seed gives an address')
-  t.match(await search(['silent:9000']).result(), 'no seed gives an address')
+  t.match(await search([]).result(), 'no seed resolves to an address')
+  t.match(await search(['silent:9000']).result(), 'no seed resolves to an address')
   t.match(await search(() => Promise.reject(new Error('denied'))).result(), 'the seed function failed: denied')
-  t.match(await search(['[fd00::9]:9000'], { own: ['10.0.0.5', 'fe80::1'] }).result(), 'no route leads to fd00::9')
+  t.match(await search(['[fd00::9]:9000'], { own: ['10.0.0.5', 'fe80::1'] }).result(), 'there is no route to fd00::9')
 })
 
 t.test('a stop ends the search', async (t) => {
@@ -120,7 +120,10 @@ t.test('a peer that listens on all interfaces does not dial its other addresses'
 const network = 'the key of this test'
 
 t.test('auto needs a closed cluster', async (t) => {
-  t.throws(() => new Telepathine(0, [], { address: 'auto' }), { code: 'ERR_OPTION', message: /needs network or tls/ })
+  t.throws(() => new Telepathine(0, [], { address: 'auto' }), {
+    code: 'ERR_OPTION',
+    message: /requires network or tls/,
+  })
 })
 
 t.test('an open peer on a machine named auto takes that name as its address', async (t) => {

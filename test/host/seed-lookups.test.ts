@@ -88,7 +88,7 @@ t.test('blocked TCP is reported for a seed name that lists the peer itself too',
   service.world.network.set({ streams: false })
   service.start(0, 1)
   await service.run(10_000)
-  t.strictSame([...addresses], ['peers:9000 answers datagrams, but TCP does not get through'])
+  t.strictSame([...addresses], ['peers:9000 responds over UDP, but TCP does not get through'])
 })
 
 t.test('a peer with a host name counts as listed by a name with several addresses', async (t) => {

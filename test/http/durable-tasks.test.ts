@@ -121,9 +121,9 @@ t.test('headers that have no effect cause a warning, and the task runs', async (
     [{ 'x-telepathine-idempotent': '1' }, /x-telepathine-idempotent must be true or false, got "1"/],
     [{ 'x-telepathine-request-id': '7' }, /the unknown header "x-telepathine-request-id" is ignored/],
     [{ 'x-telepathine-delay': '5' }, /the nearest known is X-Telepathine-Delay-Ms$/],
-    [{ ...durable, 'x-telepathine-target': peer.name }, /target must not be given together with .*durable/],
-    [{ 'x-telepathine-delay-ms': '5', 'x-telepathine-tags': 'gpu' }, /tags must not be given together with .*delay-ms/],
-    [{ 'x-telepathine-durable': 'false', 'x-telepathine-attempts': '2' }, /-durable: false must not .*-attempts/],
+    [{ ...durable, 'x-telepathine-target': peer.name }, /target cannot be combined with .*durable/],
+    [{ 'x-telepathine-delay-ms': '5', 'x-telepathine-tags': 'gpu' }, /tags cannot be combined with .*delay-ms/],
+    [{ 'x-telepathine-durable': 'false', 'x-telepathine-attempts': '2' }, /-durable: false cannot .*-attempts/],
   ]
   for (const [headers, message] of odd) {
     const warnings = await warningsOf(async () => {

@@ -19,7 +19,7 @@ t.test('options have names in snake_case and camelCase', async (t) => {
     timeoutMs: undefined,
   })
   t.match(mapperSettings({ timeout: 0 }), { timeoutMs: Infinity })
-  t.throws(() => agentSettings({ ping_time: 1, pingTime: 2 }), { code: 'ERR_OPTION', message: /given twice/ })
+  t.throws(() => agentSettings({ ping_time: 1, pingTime: 2 }), { code: 'ERR_OPTION', message: /specified twice/ })
 })
 
 t.test('the payload, the options and the callback of a request are optional', async (t) => {

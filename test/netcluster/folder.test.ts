@@ -28,7 +28,7 @@ t.test('a folder that others can write to is refused', { skip: isWindows }, asyn
     new SocketFolder(path).exclusively(async () => undefined),
     {
       code: 'ERR_DENIED',
-      message: /must be writable by its owner alone, got mode 777/,
+      message: /must be writable only by its owner, got mode 777/,
     },
   )
 })
@@ -54,7 +54,7 @@ t.test('a default folder of another user is refused', { skip: process.getuid?.()
   )
   process.env['XDG_RUNTIME_DIR'] = await socketFolder(t)
   await symlink(runtime, join(process.env['XDG_RUNTIME_DIR'], 'netcluster'))
-  await t.rejects(new SocketFolder(undefined).verify(), { code: 'ERR_DENIED', message: /must be a folder/ })
+  await t.rejects(new SocketFolder(undefined).verify(), { code: 'ERR_DENIED', message: /must be a directory/ })
 })
 
 t.test('only one process at a time opens sockets', { skip: isWindows }, async (t) => {
@@ -106,6 +106,6 @@ long('a socket in use is kept, that of a killed process is replaced', async (t) 
 t.test('a file that is no socket is not removed', { skip: isWindows }, async (t) => {
   const path = join(await socketFolder(t), 'A.sock')
   await writeFile(path, 'precious')
-  await t.rejects(listenAt(server(t), path), { code: 'ERR_DENIED', message: /A\.sock must be a socket/ })
+  await t.rejects(listenAt(server(t), path), { code: 'ERR_DENIED', message: /A\.sock is not a socket/ })
   t.equal((await stat(path)).size, 8)
 })

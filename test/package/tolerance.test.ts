@@ -56,12 +56,12 @@ async function work({ t, world, a }: Scene, use: (work: Dispatcher) => Promise<u
 }
 
 const long = /is a duration in milliseconds, got 315360000000, which looks like a timestamp$/
-const passed = /^expiresAt must be unix time in milliseconds, .* This time has passed$/
+const passed = /^expiresAt must be unix time in milliseconds, .* This time is in the past$/
 
 const calls: readonly Row[] = [
   ['after with a text', /^ms of after\(\) must be a number, got "20"/, (scene) => timer(scene, 'after', '20', [20])],
-  ['every with a text', /^ms of every\(\) .* it counts as 20$/, (scene) => timer(scene, 'every', '20', [20, 40])],
-  ['after with null', /got null; it counts as 0$/, (scene) => timer(scene, 'after', null, [0])],
+  ['every with a text', /^ms of every\(\) .* it is treated as 20$/, (scene) => timer(scene, 'every', '20', [20, 40])],
+  ['after with null', /got null; it is treated as 0$/, (scene) => timer(scene, 'after', null, [0])],
   ['say for ten years', long, (scene) => event(scene, tenYears)],
   ['say with a text', /^durationMS must be a number, got "5000"/, (scene) => event(scene, '5000')],
   ['say with null', /^durationMS must be a number, got null/, ({ a }) => a.say('e', 1, null as never, true)],

@@ -262,7 +262,7 @@ long('a deletion holds for a day; after a longer separation the sides merge, and
         await sim.run(300_000)
       })
       t.strictSame([a.get('mode'), b.get('mode')], [value, value], `${hours} hours`)
-      t.equal(warnings.filter((text) => text.includes('a deletion holds for 24 hours')).length, count)
+      t.equal(warnings.filter((text) => text.includes('deletions are kept for only 24 hours')).length, count)
     }
   }
 })

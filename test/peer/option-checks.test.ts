@@ -111,7 +111,7 @@ t.test("an invalid value is refused with the option's name and rule", async (t) 
     [{ udp: 1 }, /udp must be true or false.*, got 1/],
     [{ cluster: '' }, /cluster must be a string of 1 to 255.*, got ""/],
     [{ preset: 'moon' }, /preset must be local, lan, wan.*, got "moon"/],
-    [{ address: '0.0.0.0' }, /address must be one that others can reach.*, got "0\.0\.0\.0"/],
+    [{ address: '0.0.0.0' }, /address must be an address that other peers can reach.*, got "0\.0\.0\.0"/],
     [{ addressMap: { a: 1 } }, /addressMap must be .*, got an object/],
     [{ clock: {} }, /clock must be an object with the methods now, wall, after, soon.*, got an object/],
     [{ random: null }, /random must be .*, got null/],
@@ -153,14 +153,14 @@ t.test('errors about keys and certificates do not contain them', async (t) => {
     [{ network: {} }, /network must be .*, got an object$/],
     [{ tls: null }, /tls must be .*, got null$/],
     [{ network: 'Tr0ub4dor&3 is long enough', tls: one }, /network or tls, got both/],
-    [{ network: 'Tr0ub4dor&3 is long enough', transport: someTransport }, /not for the transport given/],
+    [{ network: 'Tr0ub4dor&3 is long enough', transport: someTransport }, /not to a custom transport/],
     [{ tls: one.key }, /tls must be an object with cert, key, ca.*, got a string/],
-    [{ tls: {} }, /tls\.cert must be a PEM text/],
-    [{ tls: { ...one, ca: 3 } }, /tls\.ca must be a PEM text/],
+    [{ tls: {} }, /tls\.cert must be PEM text/],
+    [{ tls: { ...one, ca: 3 } }, /tls\.ca must be PEM text/],
     [{ tls: { ...one, pfx: 'x' } }, /unknown option tls\.pfx/],
     [{ tls: { ...one, cert: 'Tr0ub4dor&3' } }, /option tls: /],
     [{ tls: { ...one, ca: 'Tr0ub4dor&3' } }, /option tls: /],
-    [{ tls: { ...one, ca: one.cert } }, /option tls: ca is not the certificate of an authority/],
+    [{ tls: { ...one, ca: one.cert } }, /option tls: ca is not a certificate authority's certificate/],
     [{ tls: { ...one, key: certificatesOf('two').key } }, /option tls: .*mismatch/],
     [{ tls: certificatesOf('two') }, /tls: cert is valid for IP Address:127\.0\.0\.2, DNS:two\.example, not for 127/],
   ]
@@ -219,7 +219,7 @@ t.test('HTTP is off by default, and its options are checked', async (t) => {
   t.match(checkOptions({ http: { path: '/my/cluster/' } }).http, { path: '/my/cluster', private: false })
   const server = createServer()
   t.match(checkOptions({ server, http: { path: '/cluster' } }).http, { path: '/cluster', private: true })
-  t.throws(() => checkOptions({ server, http: true }), { code: 'ERR_OPTION', message: /http\.path must be set/ })
+  t.throws(() => checkOptions({ server, http: true }), { code: 'ERR_OPTION', message: /http\.path is required/ })
 })
 
 t.test('a server that shares the port is refused where visitors could join, or peers look like visitors', async (t) => {
@@ -231,13 +231,13 @@ t.test('a server that shares the port is refused where visitors could join, or p
   const wrong: [object, RegExp][] = [
     [{ server: {} }, /option server must be an http\.Server, https\.Server or HTTP\/2 server with TLS, got an object/],
     [{ server: createTCP() }, /option server must be an http\.Server/],
-    [{ server: plain, bind: '0.0.0.0' }, /needs network or tls .*, got bind 0\.0\.0\.0: .*; set network/],
-    [{ server: plain, address: '203.0.113.9' }, /every visitor could join the cluster/],
+    [{ server: plain, bind: '0.0.0.0' }, /requires network or tls .*, got bind 0\.0\.0\.0: .*; set network/],
+    [{ server: plain, address: '203.0.113.9' }, /any client could join the cluster/],
     [{ server: secure, tls: certificatesOf('one') }, /with tls.*; use network/],
-    [{ server: plain, transport: someTransport }, /not for the transport given/],
+    [{ server: plain, transport: someTransport }, /not to a custom transport/],
   ]
   for (const [options, message] of wrong) t.throws(() => checkOptions(options), { code: 'ERR_OPTION', message })
   await once(plain.listen(0, '127.0.0.1'), 'listening')
-  t.throws(() => checkOptions({ server: plain }), { code: 'ERR_OPTION', message: /leave out its listen\(\)/ })
+  t.throws(() => checkOptions({ server: plain }), { code: 'ERR_OPTION', message: /remove its listen\(\) call/ })
   plain.close()
 })

@@ -388,7 +388,7 @@ t.test('the last host reports the states in memory that it drops', async (t) => 
   await sim.run(5_000)
   void Promise.all(['a', 'b', 'c'].map((key) => accounts.get(key).add(1)))
   await sim.run(500)
-  t.match(await warningsOf(() => peer.stop({ grace: 1_000 })), { 0: /drops its states of account/ })
+  t.match(await warningsOf(() => peer.stop({ grace: 1_000 })), { 0: /is dropping its states of account/ })
   t.strictSame(lossesOf(peer), { states: 3 })
 })
 

@@ -44,6 +44,6 @@ for (const [name, code] of Object.entries({
   'the join': `await peer.ready(); peer.say('c'); await new Promise(setImmediate)`,
 })) {
   t.test(`an exit warns of an event that waits for ${name}`, async (t) => {
-    t.match((await runCommand(t, code)).stderr, /ERR_STOPPED.*exits before .* has sent all its events; await/)
+    t.match((await runCommand(t, code)).stderr, /ERR_STOPPED.*is exiting before .* has sent all its events; await/)
   })
 }

@@ -48,7 +48,7 @@ t.test('a wait of more than 25 days ends', async (t) => {
 
 t.test('an engine without locks says which engines have them', async (t) => {
   const queue = new Queue('manual', new ManualEngine())
-  const refused = { code: 'ERR_OPTION', message: /a queue in a folder \(file:\) or on NATS JetStream \(nats:\)/ }
+  const refused = { code: 'ERR_OPTION', message: /a queue in a directory \(file:\) or on NATS JetStream \(nats:\)/ }
   await t.rejects(
     queue.lock('x', () => 1),
     refused,

@@ -73,7 +73,7 @@ for (const [workers, killsInMs, healthyMs, test] of [
     const codes = crew.watch(Promise.all([guilty, ...healthy].map((token) => codeOf(work, token))))
     for (let ms = 0; !codes.isSettled && ms < 1_000_000; ms += 5_000) await sim.run(5_000)
     t.strictSame(codes.value, ['ERR_PEER_LOST', ...healthy.map(() => 'done')])
-    const message = 'the worker was lost in the last attempt, number 5'
+    const message = 'the worker was lost during the last attempt (attempt 5'
     t.match(await work.dead('guilty'), [{ attempts: 5, error: { message } }])
   })
 }
@@ -86,7 +86,7 @@ t.test('quarantined jobs of all names begin one at a time, with one warning', as
     [3, 0, 1, 2].map((input, at) => [input, 100 * at]),
   )
   t.equal(warnings.filter((text) => text.includes('lost their worker twice')).length, 1)
-  t.match(warnings.join(), /one a minute.*deploy without a handler for SIGTERM.*peer\.stop\(\{ grace \}\)/)
+  t.match(warnings.join(), /one per minute.*deploy without a SIGTERM handler.*peer\.stop\(\{ grace \}\)/)
 })
 
 t.test('the next quarantined job begins after a minute', async (t) => {

@@ -115,7 +115,7 @@ t.test('a function that can call back is waited for, whatever it returns', async
       t.strictSame(await toEnd(servent.createWorker(`w${i}`, work).distribute().run()), ['called back', 'end'])
     }
   })
-  t.match(warnings, [/the worker "w0" returned a value, but its job waits for the callback/])
+  t.match(warnings, [/the worker "w0" returned a value, but its job is waiting for the callback/])
 })
 
 t.test('a local job copies its parameters and data, but leaves instances as they are', async (t) => {

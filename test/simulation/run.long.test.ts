@@ -120,7 +120,7 @@ t.test('text output has figures and a chart, and an SVG file is optional', async
   t.teardown(() => rm(folder, { recursive: true }))
   const svg = join(folder, 'curve.svg')
   const { stdout } = await simulate('converge', { peers: 10, times: 3 }, { json: false, svg })
-  t.match(stdout, /^99th percentile of latency +[\d.]+ ms$/m)
+  t.match(stdout, /^99th percentile latency +[\d.]+ ms$/m)
   t.match(stdout, /^packet loss +1 %$/m)
   t.match(stdout, /^100 % │.*█\n/m)
   t.match(await readFile(svg, 'utf8'), /^<svg [^]*>simulate converge --seed 1 --peers 10 [^]*<polyline [^]*<\/svg>\n$/)

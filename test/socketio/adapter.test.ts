@@ -56,7 +56,7 @@ t.test('between two servers', async (t) => {
       const [found] = await a.server.in(b.socket.id).fetchSockets()
       t.strictSame([found!.data, found!.handshake.url], [{ name: 'b', since: new Date(5) }, b.socket.handshake.url])
     })
-    t.match(warnings, [/leaves out socket.handshake.auth/, /leaves out socket.data.model.*circular/])
+    t.match(warnings, [/omits socket.handshake.auth/, /omits socket.data.model.*circular/])
   })
 
   await t.test('a request or response that cannot be sent is an error at once', async (t) => {

@@ -211,7 +211,7 @@ t.test('a closing server waits for a peer that stands still, but not for a dead 
   await sim.run(8_000)
   t.strictSame(seen, [100, 101])
   const warnings = await warningsOf(() => Promise.all([sim.peers[0]!.stop(), sim.run(2_000)]))
-  t.match(warnings, [/servers at 10.0.0.2:9000 may lack the last packets/])
+  t.match(warnings, [/servers at 10.0.0.2:9000 may be missing the last packets/])
   t.equal(warnings.length, 1)
 })
 
@@ -277,7 +277,7 @@ t.test('a stop waits for a peer that stands still, and warns if its time runs ou
       sim.run(5_000),
     ]),
   )
-  t.match(warnings, [/may lack the last packets .* raise the option timeoutMS/])
+  t.match(warnings, [/may be missing the last packets .* raise the timeoutMS/])
   t.equal(warnings.length, 1)
 })
 

@@ -109,7 +109,7 @@ t.test('servers of 1.1.0 and of the sources answer the requests of each other', 
       t.strictSame(await server.serverSideEmitWithAck('name'), [server === old ? 'own' : 'old'])
     }
   })
-  t.match(warnings, [/leaves out socket.data.self/])
+  t.match(warnings, [/omits socket.data.self/])
   const rooms = await (own.server.of('/').adapter as TelepathineAdapter).allRooms()
   t.strictSame([...rooms].sort(), [client.id!, own.socket.id].sort())
   const [calls] = heard([client], 'news')

@@ -34,7 +34,7 @@ t.test('a value that is too large deletes the old one, but not the next', async 
   const adapter = keyvStore(queue.store('s'))
   const refused = () => t.rejects(adapter.set('k', 'ü'.repeat(600_000)), { code: 'ERR_TOO_LARGE' })
   await adapter.set('k', 'old')
-  t.match(await warningsOf(refused), [/"s" has more than 1 MiB/])
+  t.match(await warningsOf(refused), [/"s" is larger than 1 MiB/])
   t.equal(await adapter.get('k'), undefined)
   await Promise.all([refused(), adapter.set('k', 'next')])
   t.equal(await adapter.get('k'), 'next')

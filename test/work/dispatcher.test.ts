@@ -1073,6 +1073,6 @@ t.test('a worker stops only when callers that stood still know of it', async (t)
 
 t.test('errors name a peer that was never started', async (t) => {
   const work = new Dispatcher(new Telepathine(4711))
-  await t.rejects(work.request('price'), { code: 'ERR_STOPPED', message: /^127\.0\.0\.1:4711 does not run/ })
+  await t.rejects(work.request('price'), { code: 'ERR_STOPPED', message: /^127\.0\.0\.1:4711 is not running/ })
   await t.rejects(work.enqueue('mail'), { code: 'ERR_OPTION', message: /^127\.0\.0\.1:4711 has no queue/ })
 })

@@ -100,10 +100,13 @@ t.test('a rollback skips the versions that failed, also through a newcomer', asy
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   await settled([a], app, await order(t, a, 2, broken('2')), isFailed)
-  t.match(await deploy(t, a, broken('3')), /failed: .*Error: 3.*; version 1 stays\n/)
+  t.match(await deploy(t, a, broken('3')), /failed: .*Error: 3.*; keeping version 1\n/)
   await settled([a], app, a.host.halt(app), ({ state }) => state === 'stopped')
   const b = await joining(t, a)
-  t.match(await deploy(t, b, '', '--rollback'), /what was version 1, as version 4\n[^]*runs on 2 of 2 peers/)
+  t.match(
+    await deploy(t, b, '', '--rollback'),
+    /rolling back to version 1, redeployed as version 4\n[^]*runs on 2 of 2 peers/,
+  )
   t.strictSame([await answerOf(a), await answerOf(b)], ['1', '1'])
 })
 

@@ -145,6 +145,6 @@ t.test('an aborted order ends the wait for a peer with the archive', async (t) =
   const { work, store } = await depot(t)
   const other = new AbortController()
   const get = new Distribution(work, store, clock).get('0'.repeat(64), () => [], other.signal)
-  other.abort(new Error('another order came'))
+  other.abort(new Error('superseded by another start or stop request'))
   await t.rejects(get)
 })

@@ -35,11 +35,11 @@ t.test('refuses every other manifest', async (t) => {
   refused({ ...signed, signature: '' }, /not signed/)
   const plain = sign(null, Buffer.from(signed.text), mine.privateKey).toString('base64')
   refused({ ...signed, signature: plain }, /not signed/)
-  refused(signed, /accepts no code/, new ManifestVerifier([], 'blue'))
+  refused(signed, /does not accept deployments/, new ManifestVerifier([], 'blue'))
   refused(signed, /for cluster "green", got "blue"/, new ManifestVerifier([mine.publicKey], 'green'))
   t.throws(() => trust.check(signed, 1_001), { code: 'ERR_DENIED', message: /expired/ })
   const none = [undefined, null, 1, {}, { text: 1, signature: 'x' }, { text: 'x'.repeat(5_000), signature: 'x' }]
-  for (const value of none) refused(value, /must be an object with the texts text and signature/)
+  for (const value of none) refused(value, /must be an object with the string fields text and signature/)
   const wrong: [keyof Manifest, unknown][] = [
     ['app', '../x'],
     ['app', '.x'],

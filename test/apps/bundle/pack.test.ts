@@ -217,7 +217,7 @@ t.test('an error names the file that cannot be packed', async (t) => {
   const inner = join(folder, 'inner')
   await mkdir(inner)
   await symlink('.', join(inner, 'self'))
-  await t.rejects(packApp(inner), { code: 'ERR_VALUE', message: /^self is a link to a folder around it/ })
+  await t.rejects(packApp(inner), { code: 'ERR_VALUE', message: /^self is a link to one of its parent directories/ })
   const broken = await tempFolder(t)
   await symlink('nothing', join(broken, 'gone'))
   await t.rejects(packApp(broken), { code: 'ERR_VALUE', message: /^gone is a broken link/ })
@@ -225,7 +225,10 @@ t.test('an error names the file that cannot be packed', async (t) => {
   if (isWindows) return
   const odd = await tempFolder(t)
   await write(odd, { [`${'x'.repeat(99)}\n`]: '' })
-  await t.rejects(packApp(odd), { code: 'ERR_VALUE', message: /^x+\n has a line break and 100 bytes or more: it/ })
+  await t.rejects(packApp(odd), {
+    code: 'ERR_VALUE',
+    message: /^x+\n contains a line break and is 100 bytes or longer: it/,
+  })
   const old = await tempFolder(t)
   await writeFile(Buffer.concat([Buffer.from(`${old}/b`), Buffer.from([0xfc]), Buffer.from('ro.js')]), '')
   await t.rejects(packApp(old), { code: 'ERR_VALUE', message: /^b\uFFFDro\.js has a name that is not UTF-8: it/ })

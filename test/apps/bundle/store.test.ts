@@ -188,7 +188,7 @@ t.test('an archive that does not match its manifest leaves no files', async (t) 
     await receiver.write(bytes)
     await receiver.finish()
   }
-  await t.rejects(take(archive.subarray(1)), { code: 'ERR_DENIED', message: /cut off/ })
+  await t.rejects(take(archive.subarray(1)), { code: 'ERR_DENIED', message: /truncated/ })
   await t.rejects(take(Buffer.concat([archive, archive])), { code: 'ERR_DENIED', message: /larger than its manifest/ })
   t.strictSame(await unfinishedIn(folder), [])
   t.strictSame(await readdir(join(folder, 'archives')), [])

@@ -47,7 +47,7 @@ const hostile: Readonly<Record<string, readonly Entry[]>> = {
 for (const [what, entries] of Object.entries(hostile)) {
   t.test(`an archive with ${what} is refused and leaves no files`, async (t) => {
     const { archive, manifest, to, folder } = await archiveOf(t, tarOf(entries), 2)
-    await t.rejects(unpack(archive, to, manifest), { code: 'ERR_DENIED', message: /^the archive is refused: / })
+    await t.rejects(unpack(archive, to, manifest), { code: 'ERR_DENIED', message: /^the archive was rejected: / })
     t.notOk(existsSync(to))
     t.notOk(existsSync(join(folder, 'evil')))
     t.notOk(existsSync('/tmp/evil'))
@@ -58,7 +58,7 @@ t.test('refuses an archive whose size or number of files differs from the manife
   const tar = tarOf([good, { path: 'zeros', body: Buffer.alloc(1 << 20) }])
   const { archive, manifest, to } = await archiveOf(t, tar, 2)
   const wrong = [
-    [{ files: 1 }, /exceeds the 1 files of the manifest/],
+    [{ files: 1 }, /exceeds the 1 files declared in the manifest/],
     [{ files: 3 }, /must contain 3 files, got 2/],
     [{ unpackedBytes: tar.length - 1 }, /larger than the manifest says/],
     [{ unpackedBytes: tar.length + 1 }, /must have \d+ bytes, got/],

@@ -9,7 +9,7 @@ import { running } from '../fixtures/runners.js'
 
 t.jobs = 4
 
-const uncertain = /zoo\/w sent a message whose task is uncertain: export the handler/
+const uncertain = /zoo\/w sent a message that cannot be matched to a task: export the handler/
 
 /** Collects `size` tasks, and answers the last one first. */
 const reversing = `const batch = []

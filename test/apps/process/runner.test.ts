@@ -111,7 +111,7 @@ for (const how of ['crash', 'reject'] as const) {
     const other = runner.run({ never: true }, task())
     const bad = runner.run({ [how]: 'this' }, task())
     await t.rejects(bad, { name: how === 'crash' ? 'RangeError' : 'TypeError', message: 'cannot do this' })
-    await t.rejects(other, { code: 'ERR_PEER_LOST', message: /of zoo\/echo ended.*exit code 1.*cannot do this/s })
+    await t.rejects(other, { code: 'ERR_PEER_LOST', message: /of zoo\/echo exited.*exit code 1.*cannot do this/s })
     t.match(await runner.run({ n: 1 }, task()), { n: 1 }, 'a task that comes meanwhile waits')
     t.strictSame(
       states.map(([state]) => state),
@@ -197,7 +197,7 @@ t.test('a task that cannot be serialized fails without harm to the app', async (
   const { runner } = await zoo(t, 'echo')
   await runner.start()
   const { pid } = (await runner.run({}, task())) as { pid: number }
-  await t.rejects(runner.run({ n: 1n }, task()), { code: 'ERR_VALUE', message: /must fit into a json message/ })
+  await t.rejects(runner.run({ n: 1n }, task()), { code: 'ERR_VALUE', message: /must fit in a json message/ })
   t.match(await runner.run({}, task()), { pid })
 })
 

@@ -37,7 +37,10 @@ t.test('a version that never takes tasks ends the old one after the time for the
     const want = order({ hash })
     slot.follow(want, { isChosen: true })
     await stands(running(want))
-    t.equal(slot.standing.notice, hash === '2' ? 'it takes no tasks so far, unlike the version before' : undefined)
+    t.equal(
+      slot.standing.notice,
+      hash === '2' ? 'it is not accepting tasks yet, unlike the previous version' : undefined,
+    )
   }
   t.equal(waits, 1, 'a version that takes no tasks is replaced at once')
 })

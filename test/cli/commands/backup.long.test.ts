@@ -66,10 +66,10 @@ t.test('overwrites no file, and creates no queue when the source is missing', as
   await (await openQueue(`file:${queue}`)).close()
   mkdirSync(full)
   writeFileSync(join(full, 'mine'), '')
-  const refused = /^telepathine: backup folder must be new or empty[^\n]*mine\n$/
+  const refused = /^telepathine: backup directory must be new or empty[^\n]*mine\n$/
   t.match(await backup(t, queue, full), { code: 1, stderr: refused })
   const nowhere = join(folder, 'nowhere')
-  const unknown = /^telepathine: queue must be the folder of a queue[^\n]*\n$/
+  const unknown = /^telepathine: queue must be a queue directory[^\n]*\n$/
   t.match(await backup(t, nowhere, join(folder, 'copy')), { code: 1, stderr: unknown })
   t.strictSame(readdirSync(folder).toSorted(), ['full', 'queue'])
 })

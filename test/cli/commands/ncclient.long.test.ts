@@ -63,6 +63,6 @@ t.test('without a server it says so', async (t) => {
   t.match(await shell(t, server, 'showconfig()'), {
     code: 1,
     stdout: '',
-    stderr: /^telepathine: channel control: no server listens at .*control\.sock \(.*ENOENT.*\)\n$/,
+    stderr: /^telepathine: channel control: no server is listening at .*control\.sock \(.*ENOENT.*\)\n$/,
   })
 })

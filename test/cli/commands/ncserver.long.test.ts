@@ -34,7 +34,7 @@ t.test('it serves until it is asked to stop, and says what', async (t) => {
   await agent.disconnect()
   const second = command(t, path)
   t.equal(await second.ended, 1)
-  t.match(second.stderr, /^telepathine: .*control\.sock: another server listens there\n$/)
+  t.match(second.stderr, /^telepathine: .*control\.sock: another server is already listening there\n$/)
   script.child.kill('SIGTERM')
   t.equal(await script.ended, 0)
   t.equal(script.stderr, '')

@@ -275,7 +275,7 @@ t.test('a command whose peer is not there says so, and one that follows it too',
   const port = await freePorts(1)
   const { code, stderr } = await telepathine(t, ['members', `:${port}`])
   t.equal(code, 1)
-  t.match(stderr, new RegExp(`^telepathine: no peer listens at 127\\.0\\.0\\.1:${port}[^\\n]*\\n$`))
+  t.match(stderr, new RegExp(`^telepathine: no peer is listening at 127\\.0\\.0\\.1:${port}[^\\n]*\\n$`))
   const peer = await served(t)
   const hear = new Script(t, 'lib/cli/main.ts', ['hear', peer.name])
   const telling = setInterval(() => peer.say('x'), 50)

@@ -122,7 +122,7 @@ t.test('the jobs of a name are listed by state, and cancelled', async (t) => {
   t.equal(first.stdout.split('\n').at(-2), `more: --from ${next}`)
   t.equal((await run('later', '--state', 'delayed', '--from', next)).stdout.split('\n').length, 3, 'the last job')
   t.strictSame(nameless, { code: 1, stdout: '', stderr: 'telepathine: missing job name; add it after <host:port>\n' })
-  t.match(stateless, { code: 1, stderr: 'telepathine: --from needs --state\n' })
+  t.match(stateless, { code: 1, stderr: 'telepathine: --from requires --state\n' })
   t.match(await run('--discard', token), { code: 0 })
   await t.rejects(work.outcome(token), { code: 'ERR_ABORTED' })
 })
@@ -139,7 +139,7 @@ t.test('a name is paused, resumed and limited', async (t) => {
   t.match(await work.queues(), [{ isPaused: true, perSecond: undefined }])
   t.match(await run('a/b', '--resume'), { code: 0 })
   t.notMatch((await run()).stdout, /LIMIT/)
-  t.match(await run('a/b', '--per-second', 'x'), { code: 2, stderr: /number above 0/ })
+  t.match(await run('a/b', '--per-second', 'x'), { code: 2, stderr: /number greater than 0/ })
 })
 
 t.test('a peer without a queue has nothing in it', async (t) => {
@@ -185,7 +185,7 @@ t.test('the newest dead letters come first with a stack as text, and all can be 
   t.equal(counted.stdout, 'would discard 101\n')
   t.match(refused, [
     { code: 1, stderr: /before must be a time/ },
-    { code: 1, stderr: /need --discard-all/ },
+    { code: 1, stderr: /require --discard-all/ },
   ])
   t.equal((await run('mail', '--discard-all')).stdout, 'discarded 101\n')
 })

@@ -60,12 +60,12 @@ for (const [args, said] of [
   [['idle', '--peers', 'many'], 'many'],
   [['idle', '--latency', '3,1'], 'a minimum and a maximum'],
   [['idle', '--updates', '3'], `idle has no option '--updates'`],
-  [['idle', '--watch'], `idle has no option '--watch'; it is for converge, crash, join, partition`],
+  [['idle', '--watch'], `idle has no option '--watch'; it applies to converge, crash, join, partition`],
   [['gray', '--watch'], `gray has no option '--watch'`],
   [['--watch'], '--watch needs a scenario: converge, crash, join, partition'],
   [['converge', '--watch', '--json'], 'cannot be combined'],
   [['idle', 'crash'], 'too many arguments'],
-  [['chaos', '--beside', 'nowhere'], 'folder of a built package'],
+  [['chaos', '--beside', 'nowhere'], 'directory of a built package'],
 ] as const) {
   t.test(`wrong arguments are one line and exit code 2: ${args.join(' ')}`, async (t) => {
     const { code, stdout, stderr } = await simulate(t, ...args)

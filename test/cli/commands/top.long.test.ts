@@ -41,7 +41,7 @@ t.test('what goes wrong is said in one line', async (t) => {
     telepathine(t, ['top', peer.name]),
     telepathine(t, ['top', peer.name], { TELEPATHINE_TOKEN: 'long-secret' }),
   ])
-  t.match(absent, { code: 1, stdout: '', stderr: /^telepathine: no peer listens at 127\.0\.0\.1:1: [^\n]+\n$/ })
+  t.match(absent, { code: 1, stdout: '', stderr: /^telepathine: no peer is listening at 127\.0\.0\.1:1: [^\n]+\n$/ })
   t.match(stranger, { code: 1, stdout: '', stderr: /^telepathine: [^\n]*token[^\n]*TELEPATHINE_TOKEN\n$/ })
   t.equal(friend.code, 0)
 })
@@ -63,7 +63,7 @@ t.test('in a terminal: live, through the loss of its peer, until q', { skip: !is
   const other = await served(t, {}, [peer.name])
   t.ok(await script.prints(() => script.stdout.includes(other.name)), 'a peer that joins is seen')
   await peer.stop()
-  t.ok(await script.prints(() => script.stdout.includes('trying again')))
+  t.ok(await script.prints(() => script.stdout.includes('retrying')))
   await peer.start().ready()
   const before = script.stdout.length
   t.ok(await script.prints(() => script.stdout.slice(before).includes('live')), 'and it is there again')

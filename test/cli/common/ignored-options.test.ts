@@ -58,7 +58,7 @@ const cases: Readonly<Record<string, readonly string[]>> = {
   'schedules :0 --run a --json': ['--json with --run'],
   'entities :0 a b --delete --json': ['--json with --delete'],
   'keygen --out k --json': ['--json with --out'],
-  'simulate chaos --latency 1,2': ['--latency in this scenario, which draws its own latencies'],
+  'simulate chaos --latency 1,2': ['--latency in this scenario, which generates its own latencies'],
   'simulate dispatch --latency 1,2': [],
 }
 

@@ -127,7 +127,7 @@ t.test('hear applies backpressure, and accounts for every event', posix, async (
     ?.removeAllListeners('data')
     .on('data', (text: string) => (printed += text.length))
     .resume()
-  const missed = (): number => [...script.stderr.matchAll(/(\d+) missed/g)].reduce((sum, [, n]) => sum + Number(n), 0)
+  const missed = (): number => [...script.stderr.matchAll(/missed (\d+)/g)].reduce((sum, [, n]) => sum + Number(n), 0)
   await until(() => Math.floor(printed / value.length) + missed() === count)
   t.ok(printed < (count * value.length) / 2)
   t.equal(await terminate(script), 1)
@@ -168,7 +168,7 @@ for (const [command, stallsAt] of [
 t.test('--answer-timeout does not extend the wait for a rollout', async (t) => {
   const { address } = await stallingPeer(t, 'GET /apps/a/b')
   const script = new Script(t, main, ['stop', address, 'a/b', '--timeout', '1', '--answer-timeout', '3600'])
-  t.ok(await script.prints(() => /not done after 1 s: \S+ does not respond/.test(script.stderr)))
+  t.ok(await script.prints(() => /not done after 1 s: \S+ is not responding/.test(script.stderr)))
 })
 
 t.test('an upload gets --answer-timeout in addition to --timeout', async (t) => {

@@ -12,10 +12,10 @@ t.test('parses a name with literals', async (t) => {
 
 t.test('refuses any other line and names the expected form', async (t) => {
   for (const line of ['1', 'a.b()', 'a;b', 'a = 1', 'a`b`', '(a)()', 'nc.nc.a()']) {
-    t.throws(() => parseCall(line), { message: /must be a name with literals/ }, line)
+    t.throws(() => parseCall(line), { message: /must be a function call with literal arguments/ }, line)
   }
   const calls = ['a(b)', 'a(1], [2)', 'a(b())', 'a(1 + 1)', 'a("b)', 'a(,)', 'a(() => 1)', 'a(`x`)', 'a(1), b(2)']
   for (const line of calls) {
-    t.throws(() => parseCall(line), { message: /arguments must be literals|must be a name/ }, line)
+    t.throws(() => parseCall(line), { message: /arguments must be literals|must be a function call/ }, line)
   }
 })

@@ -85,7 +85,7 @@ t.test('the head shows totals, and peers with problems come first', async (t) =>
   t.equal(lines[0], 'a:1  of cluster c  live')
   t.equal(lines[1], 'peers  2 alive  1 suspect  1 dead  1 left   phi at most 9.4   10 keys, 1.5 kB')
   t.equal(lines[2], 'sends  news 1.0 kB/s  repair 200 B/s  liveness 300 B/s  calls 4.0 kB/s  12 messages/s  █')
-  t.equal(lines[3], 'hears  7 keys/s, half of them after 2.5 ms, 99 % after 1.5 s')
+  t.equal(lines[3], 'hears  7 keys/s, median lag 2.5 ms, p99 1.5 s')
   t.strictSame(
     lines.slice(6).map((line) => line.split(/\s+/).slice(0, 2)),
     [

@@ -48,7 +48,7 @@ t.test('each of 1,000 peers has a cell on 80×24, also beside gauges or a cut', 
 t.test('a cell for several peers shows the rarest state', async (t) => {
   const text = frame(madeUpFilm(5_000)).join('\n')
   t.match(text, /^ ·●+$/m)
-  t.match(text, /each cell stands for \d peers/)
+  t.match(text, /each cell represents \d peers/)
 })
 
 t.test('a tiny screen keeps the caption', async (t) => {

@@ -133,7 +133,7 @@ t.test('many references to one large part are refused before they are encoded', 
     Object.assign(new Reported(), { json: large }),
   ]
   // the exact size is known only after encoding
-  const early = { code: 'ERR_TOO_LARGE', message: /^value takes more than/ }
+  const early = { code: 'ERR_TOO_LARGE', message: /^value is more than/ }
   for (const part of parts)
     t.throws(
       () =>

@@ -181,7 +181,7 @@ t.test('a value that cannot be encoded is refused with its position', async (t) 
     [[new Map([['k', Symbol('s')]])], /a symbol at 0\.0\.1$/],
     [new Set([() => 1]), /a function at 0/],
     [new Error('x', { cause: () => 1 }), /a function at cause/],
-    [loop, /refers to itself at self\.self/],
+    [loop, /circular at self\.self/],
     [{ p: Promise.resolve() }, /a Promise at p/],
     [new WeakMap(), /a WeakMap/],
     [Object(5), /a Number/],
@@ -193,7 +193,7 @@ t.test('a value over the limit is refused', async (t) => {
   t.equal(encodeValue('x'.repeat(98), 100).length, 100)
   t.throws(() => encodeValue('x'.repeat(99), 100), {
     code: 'ERR_TOO_LARGE',
-    message: /takes 101 bytes, allowed are 100/,
+    message: /is 101 bytes, but the limit is 100/,
   })
   let many: unknown = 'x'
   for (let i = 0; i < 40; i++) many = [many, many]

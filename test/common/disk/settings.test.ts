@@ -38,7 +38,7 @@ t.test('a value in another encoding is read, with a warning that names file and 
   for (const text of [json, json.replaceAll('\n', '\r\n')]) {
     await writeFile(file, latin1(text))
     t.strictSame(await warningsOf(() => readSettings(file)), [
-      `${file} must be UTF-8, got byte 0xFC in line 2: save it as UTF-8`,
+      `${file} must be UTF-8, got byte 0xFC on line 2: save it as UTF-8`,
     ])
   }
 })
@@ -46,10 +46,10 @@ t.test('a value in another encoding is read, with a warning that names file and 
 t.test('names file, line and remedy for what it cannot read', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const faults: readonly [content: string | Buffer, message: RegExp][] = [
-    [latin1(json.replace(',', '')), /settings\.json must be UTF-8, got byte 0xFC in line 2: save it as UTF-8$/],
+    [latin1(json.replace(',', '')), /settings\.json must be UTF-8, got byte 0xFC on line 2: save it as UTF-8$/],
     [json.replace(',', ''), /settings\.json: invalid character .* at 3:3$/],
-    [' \n', /settings\.json must hold an object, got nothing$/],
-    [Buffer.alloc((16 << 20) + 1), /settings\.json must have at most 16777216 bytes$/],
+    [' \n', /settings\.json must contain an object, got nothing$/],
+    [Buffer.alloc((16 << 20) + 1), /settings\.json must be at most 16777216 bytes$/],
   ]
   for (const [content, message] of faults) {
     await writeFile(file, content)
@@ -79,7 +79,7 @@ t.test('reads a single backslash in a pattern or a path as itself, with a warnin
   ]) {
     await writeFile(file, `{ // it's "ours"\r\n  "value": "${meant}" }`)
     const warnings = await warningsOf(async () => t.strictSame(await readSettings(file), { value: meant }))
-    t.match(warnings, [/settings\.json, line 2: a single backslash is read as itself; write \\\\/], meant)
+    t.match(warnings, [/settings\.json, line 2: a single backslash is read literally; write it as \\\\/], meant)
   }
   await writeFile(file, raw`{ "data": "var\tmp", "mixed": "a\\.b\d\u00fc" }`)
   await warningsOf(async () => t.strictSame(await readSettings(file), { data: raw`var\tmp`, mixed: raw`a\.b\dü` }))

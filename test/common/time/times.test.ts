@@ -16,6 +16,9 @@ t.test('a duration must be milliseconds from 0, not a time or another type', asy
     t.equal(checkDuration('ms', value, 'ERR_OPTION'), value)
   }
   for (const value of [-1, NaN, now + 60_000, '20000', null]) {
-    t.throws(() => checkDuration('ms', value, 'ERR_OPTION'), { code: 'ERR_OPTION', message: /^ms must be a duration/ })
+    t.throws(() => checkDuration('ms', value, 'ERR_OPTION'), {
+      code: 'ERR_OPTION',
+      message: /^ms must be a non-negative duration/,
+    })
   }
 })

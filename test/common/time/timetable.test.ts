@@ -60,7 +60,7 @@ t.test('a step with only a first value runs to the end of its field', async (t) 
 
 t.test('an expression without any time is refused', async (t) => {
   for (const cron of ['0 0 31 4 *', '0 0 30 2 *', '0 0 0 29 2 * 2027']) {
-    await t.rejects(whenOf(cron, undefined, now), { code: 'ERR_OPTION', message: /a day of the calendar/ }, cron)
+    await t.rejects(whenOf(cron, undefined, now), { code: 'ERR_OPTION', message: /an existing date/ }, cron)
   }
   await t.resolves(whenOf('0 0 0 1 1 * 2025', undefined, now), 'one that had its time stays valid')
 })

@@ -29,7 +29,7 @@ t.test('a method past its deadline or abort holds the entity until it ends, and 
   const entities = cluster.at(0)
   const beganAt = cluster.sim.now()
   const late = cluster.failure(entities.get('tea', { timeout: 100 }).add(500))
-  t.match(await late, { code: 'ERR_TIMEOUT', maybeExecuted: true, message: /^the call of add of counter "tea" at / })
+  t.match(await late, { code: 'ERR_TIMEOUT', maybeExecuted: true, message: /^the call to add of counter "tea" at / })
   t.equal(await cluster.until(entities.get('tea').read()), 0)
   t.ok(cluster.sim.now() - beganAt >= 500)
   const controller = new AbortController()
@@ -191,7 +191,7 @@ t.test('a backlog of calls that expire is shed as not begun, and other methods k
   t.ok(outcomes.slice(-20).every(([read, peek]) => read.status === 'fulfilled' && peek.status === 'fulfilled'))
   const errorsOf = (at: 0 | 1) =>
     outcomes.flatMap((pair) => (pair[at].status === 'rejected' ? (pair[at].reason as CallError) : []))
-  const isShed = ({ message }: CallError): boolean => message.includes('waited too long for its deadline at cache "a"')
+  const isShed = ({ message }: CallError): boolean => message.includes('waited too long at cache "a"')
   const shed = errorsOf(0).filter(isShed)
   t.ok(shed.length > 20 && shed.every(({ code, maybeExecuted }) => code === 'ERR_TIMEOUT' && !maybeExecuted))
   t.ok(runs + shed.length <= outcomes.length)

@@ -84,7 +84,7 @@ t.test('a stop that ends before its hand-over prints a warning', async (t) => {
   await cluster.until(cluster.add().peer.joined())
   await cluster.sim.run(2_000)
   const stop = () => cluster.members[0]!.peer.stop({ timeoutMS: 2_000 }).catch(() => undefined)
-  t.match(await warningsOf(() => cluster.until(stop())), [/stopped before it had handed over \d+ states of text/])
+  t.match(await warningsOf(() => cluster.until(stop())), [/stopped before handing off \d+ states of text/])
 })
 
 t.test('peers that join and leave at the same moment lose no state', async (t) => {

@@ -101,7 +101,7 @@ t.test('on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     const lines: string[] = []
     const copyUrl = Object.assign(new URL(url), { pathname: '/copy' }).href
     const copy = await host(t, await openQueue(copyUrl), 25_000, 0, logging(lines), [original.peer.name])
-    await until(() => lines.some((line) => line.includes('another copy of its database')))
+    await until(() => lines.some((line) => line.includes('a different copy of its database')))
     t.equal(await copy.tea.add(), 3)
   })
 

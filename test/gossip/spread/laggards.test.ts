@@ -371,8 +371,8 @@ t.test('the writer and the reader report a lag that lasts, and its end', async (
   t.strictSame(log.warnings, [])
   await sim.run(10_000)
   t.strictSame(log.warnings.map((line) => line.split(';')[0]).sort(), [
-    `telepathine ${writer}: ${slow} lags behind the updates of this peer`,
-    `telepathine ${slow}: this peer lags behind the updates of ${writer}`,
+    `telepathine ${writer}: ${slow} is lagging behind this peer's updates`,
+    `telepathine ${slow}: this peer is lagging behind the updates from ${writer}`,
   ])
   load.isOn = false
   await runUntil(sim, () => log.infos.length === 2)

@@ -24,12 +24,12 @@ function readiness(
 t.test('a peer is ready when it has joined', async (t) => {
   t.match(readiness({}), { status: 200 })
   t.match(readiness({ hasJoined: false, isComplete: false }), { status: 503, message: 'still joining' })
-  t.match(readiness({ isComplete: false }), { status: 503, message: 'holds only a part' })
+  t.match(readiness({ isComplete: false }), { status: 503, message: 'has only part' })
 })
 
 t.test('a peer is not ready while it drains, or while its seeds refuse it', async (t) => {
   t.match(readiness({}, true), { status: 503 })
   const obstacle = 'the seed a:1 refuses this peer'
   t.match(readiness({ obstacle }), { status: 503, message: obstacle })
-  t.match(readiness({ obstacle }, false, false), { status: 503, message: 'the seeds refuse this peer' })
+  t.match(readiness({ obstacle }, false, false), { status: 503, message: 'the seeds reject this peer' })
 })

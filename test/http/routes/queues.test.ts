@@ -52,7 +52,7 @@ t.test('a running job is listed with its progress, and cancelled', async (t) => 
     await t.rejects(work.outcome(each), { code: 'ERR_ABORTED' })
   }
   const again = await ask(peer, `/jobs/${running}`, { method: 'DELETE' })
-  t.match(again, { status: 404, json: { error: { code: 'ERR_KEY', message: /ended or is unknown/ } } })
+  t.match(again, { status: 404, json: { error: { code: 'ERR_KEY', message: /finished, is unknown/ } } })
 })
 
 t.test('a name is paused, resumed and limited, also before it has jobs', async (t) => {
@@ -73,7 +73,7 @@ t.test('a name is paused, resumed and limited, also before it has jobs', async (
   t.strictSame(await list(), [])
   for (const [json, message] of [
     [{ isPaused: 1, perSecond: 7 }, /^isPaused must be true or false, got 1$/],
-    [{ isPaused: true, perSecond: 0 }, /^perSecond must be a number from 0.001, or Infinity, got 0$/],
+    [{ isPaused: true, perSecond: 0 }, /^perSecond must be a number of at least 0.001, or Infinity, got 0$/],
     [{ paused: true }, /^unknown option paused: the nearest known is isPaused$/],
     [5, /must be an object, got 5$/],
   ] as const)
@@ -92,7 +92,7 @@ t.test('an engine that cannot do it is refused, with the names of those that can
   for (const json of [{ isPaused: true }, { perSecond: 5 }]) {
     t.match(await ask(peer, '/queues/x', { method: 'PUT', json }), refused(/\(file:\) or on NATS JetStream \(nats:\)/))
   }
-  t.match(await ask(peer, '/queues/x?state=waiting'), refused(/^state must be running, unless .* folder \(file:\)/))
+  t.match(await ask(peer, '/queues/x?state=waiting'), refused(/^state must be running, unless .* directory \(file:\)/))
   t.match(await ask(peer, '/queues/x?state=running'), { status: 200, json: { jobs: [] } })
 })
 

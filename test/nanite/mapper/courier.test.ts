@@ -49,7 +49,7 @@ t.test('the pushes of a killed agent are reported, and without a listener counte
     sim.crash(1)
     await sim.run(12_000)
   })
-  t.match(warnings, { length: 2, 0: /may be lost/ }, 'the first, and the sum of the others')
+  t.match(warnings, { length: 2, 0: /may have been lost/ }, 'the first, and the sum of the others')
 })
 
 t.test('an agent that stops returns its waiting pushes, and another agent runs them', async (t) => {
@@ -86,7 +86,7 @@ t.test('a peer that stops reports how many requests wait for an agent, and sends
   mapper.push('/late/send', 'kept')
   void cluster.peer(1).stop()
   await sim.run(1_000)
-  t.match(lost, [{ code: 'ERR_STOPPED', message: /while 1 requests or pushes wait/ }])
+  t.match(lost, [{ code: 'ERR_STOPPED', message: /while 1 requests or pushes are waiting/ }])
   const mail = new Mail(cluster.peer(0), 1)
   cluster.agent(0).register(mail, 'late')
   cluster.peer(1).start()

@@ -30,11 +30,11 @@ t.test('both sides refuse the certificate of another authority', async (t) => {
   const { port, next } = await listen(t, withCertificate('one'))
   const trusting = withCertificate('stranger')
   t.type(await dial(t, trusting, port), TLSSocket, 'in TLS 1.3 the client finishes before the server verifies')
-  t.match(await next(), /^certificate refused: /)
+  t.match(await next(), /^certificate rejected: /)
   const elsewhere = withCertificate('stranger', 'elsewhere')
   const error = (await dial(t, elsewhere, port)) as NodeJS.ErrnoException
-  t.match(elsewhere.explain(error, false), /^certificate refused: /)
-  t.equal(await next(), 'broke off the TLS handshake')
+  t.match(elsewhere.explain(error, false), /^certificate rejected: /)
+  t.equal(await next(), 'aborted the TLS handshake')
 })
 
 t.test('the environment cannot disable the verification of certificates', async (t) => {
@@ -47,7 +47,7 @@ t.test('the environment cannot disable the verification of certificates', async 
 t.test('a client without a certificate is refused, also if it has a key', async (t) => {
   const { port, next } = await listen(t, withCertificate('one'))
   await secure(t, connect({ port, host: '127.0.0.1', rejectUnauthorized: false }))
-  t.match(await next(), /^certificate refused: /)
+  t.match(await next(), /^certificate rejected: /)
   t.type(await dial(t, withKey(), port), Error)
 })
 
@@ -62,7 +62,7 @@ t.test('a connection survives a renewed certificate, but not a change of the aut
   t.equal(authenticator.objection(server, '127.0.0.2:9'), undefined)
   ours.replace(certificatesOf('stranger', 'elsewhere'))
   authenticator.renew()
-  t.equal(authenticator.objection(server, '127.0.0.2:9'), 'certificate of a former authority')
+  t.equal(authenticator.objection(server, '127.0.0.2:9'), 'certificate from a previous authority')
   t.type(await dial(t, withCertificate('stranger', 'elsewhere'), port), TLSSocket)
   t.type(await next(), TLSSocket)
   t.throws(() => ours.replace(certificatesOf('two')), /not for 127\.0\.0\.1/)

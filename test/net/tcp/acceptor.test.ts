@@ -97,7 +97,7 @@ t.test('HTTP without a handler, TLS without a key, garbage and half a request ar
   for (const bytes of ['GET / HTTP/1.1\r\n', Uint8Array.of(0x16, 3, 1, 0), 'SSH-2.0', 'PO']) {
     await closed(await send(bytes))
   }
-  t.strictSame(log, ['speaks HTTP', 'speaks TLS, and no key is set here', 'not a peer', 'no hello within 50 ms'])
+  t.strictSame(log, ['speaks HTTP', 'uses TLS, but this peer has no key', 'not a peer', 'no hello within 50 ms'])
 })
 
 t.test('new silent connections evict the oldest', async (t) => {

@@ -122,9 +122,9 @@ t.test('invalid lengths are refused before the payload arrives', async (t) => {
     [chunkBytesMax + 1, /chunk of 65537 bytes/],
     [0x3fff_ffff, /chunk of/],
     [0xffff_ffff, /chunk of/],
-    [moreBit + 5, /neither whole nor the last/],
-    [moreBit + chunkBytesMax, /neither whole nor the last/],
-    [bulkBit + moreBit + 5, /neither whole nor the last/],
+    [moreBit + 5, /not the last/],
+    [moreBit + chunkBytesMax, /not the last/],
+    [bulkBit + moreBit + 5, /not the last/],
     [bulkBit, /empty chunk/],
   ]
   for (const [value, reason] of refusals) {

@@ -19,7 +19,7 @@ t.test('a client that violates the protocol is disconnected, without affecting o
     ['another protocol', (raw) => raw.send(encodeNote(kinds.hello, { protocol: 2, channel: 'A' }))],
     ['another channel', (raw) => raw.send(encodeNote(kinds.hello, { protocol: 1, channel: 'B' }))],
     ['a frame too large', (raw) => raw.socket.write(Buffer.from('bfffffff', 'hex'))],
-    ['a message of another channel', async (raw) => (await raw.hello('A')).send(message('B', 'log'))],
+    ['a message for a different channel', async (raw) => (await raw.hello('A')).send(message('B', 'log'))],
     ['no message', async (raw) => (await raw.hello('A')).send(Buffer.of(kinds.message, 9, 9, 9))],
     [
       'a process id that is no number',

@@ -98,7 +98,7 @@ t.test('connect calls back once connected, or with the error', async (t) => {
   )
   t.match(error, {
     code: 'ENOENT',
-    message: `channel missing: no server listens at ${socketPath(server.socketdir, 'missing')}`,
+    message: `channel missing: no server is listening at ${socketPath(server.socketdir, 'missing')}`,
   })
   await t.rejects(other.connect(''), { code: 'ERR_OPTION' })
   await other.connect('A')
@@ -227,11 +227,13 @@ t.test('a connection that is lost with a full buffer causes drain, and a warning
     t.equal(agent.emit('log', 'x'.repeat(600)), false)
     await once(agent.events, 'drain', { signal: AbortSignal.timeout(10_000) })
   })
-  t.match(warnings, [/^1 messages on channel A may not have arrived; listen to the event undelivered/])
+  t.match(warnings, [/^1 messages on channel A may not have arrived; listen for the undelivered event/])
 })
 
 t.test('a failed connection causes a warning only if the callback takes no error', async (t) => {
   const agent = new NCAgent({ socketdir: (await serve(t, { A: {} })).socketdir })
   t.strictSame(await warningsOf(() => agent.connect('B', (error) => error)), [])
-  t.match(await warningsOf(() => agent.connect('B', () => undefined)), [/no server listens.*start the server first/])
+  t.match(await warningsOf(() => agent.connect('B', () => undefined)), [
+    /no server is listening.*start the server first/,
+  ])
 })

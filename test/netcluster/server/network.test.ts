@@ -242,7 +242,7 @@ t.test('a server reports the number of messages that it missed, not of their bat
   A.agent.emit('end')
   t.strictSame(await B.before('end'), [])
   await until(() => reports.length > 0)
-  t.strictSame(reports, [`1000 messages of the server ${one.address} were missed`])
+  t.strictSame(reports, [`missed 1000 messages from the server ${one.address}`])
 })
 
 t.test('an overloaded server repeats its welcome, and reports the messages that it could not send', async (t) => {

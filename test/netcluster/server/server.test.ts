@@ -67,7 +67,7 @@ t.test('a second server in the same folder is refused, without affecting the fir
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const second = new NCServer()
   second.config = { ...server.config, channels: { Z: {}, ...server.config.channels } }
-  const message = isWindows ? /-control$/ : /control\.sock: another server listens there/
+  const message = isWindows ? /-control$/ : /control\.sock: another server is already listening there/
   await t.rejects(second.start(), { code: 'EADDRINUSE', message })
   await t.rejects(stat(socketPath(server.socketdir, 'Z')), { code: 'ENOENT' }, 'its other channels are closed')
   const error = await new Promise((resolve) => void second.start(resolve))

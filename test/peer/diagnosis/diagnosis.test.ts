@@ -107,14 +107,16 @@ t.test('a peer reports seeds that do not answer, until one does', async (t) => {
   const empty = member(world, 9_004, () => [])
   single.transport.addresses = ['127.0.0.1']
   await world.run(20_000)
-  t.match(log.warnings, [/no seed answers, so this peer is alone: 127.0.0.1:9000 \(nothing listens there\); check/])
-  t.match(unknown.log.warnings, [/app.internal:9000 \(DNS gives no address for the name\)/])
-  t.match(empty.log.warnings, [/the seed function lists no address, so this peer is alone; make it return/])
+  t.match(log.warnings, [
+    /no seed is responding, so this peer is alone: 127.0.0.1:9000 \(nothing is listening there\); check/,
+  ])
+  t.match(unknown.log.warnings, [/app.internal:9000 \(DNS returned no address for the name\)/])
+  t.match(empty.log.warnings, [/the seed function returned no addresses, so this peer is alone; make it return/])
   t.strictSame(single.log.warnings, [], 'a name that lists only this peer is a cluster of one')
-  t.match(log.foundings, [/has founded a cluster: no answer from 127.0.0.1:9000, which it keeps trying/])
+  t.match(log.foundings, [/has founded a cluster: no response from 127.0.0.1:9000, which it will keep retrying/])
   member(world, 9_000)
   await world.run(6_000)
-  t.match([log.warnings.length, log.infos], [1, [/over, .* no seed answers/]])
+  t.match([log.warnings.length, log.infos], [1, [/resolved .* no seed is responding/]])
   await world.stop()
 })
 
@@ -124,7 +126,7 @@ t.test('a silent seed is named as it was given, and DNS is blamed only for a nam
   const named = member(world, 9_002, ['app.internal:9000', 'typo.internal:9000'])
   named.transport.addressesOf = async (host?: string) => (host === 'app.internal' ? ['127.0.0.1'] : [])
   await world.run(20_000)
-  t.match(local.log.warnings, [/alone: localhost:9000 \(nothing listens there\);/])
+  t.match(local.log.warnings, [/alone: localhost:9000 \(nothing is listening there\);/])
   t.match(named.log.warnings, [/alone: app.internal:9000 at 127.0.0.1:9000 \(nothing .*, typo.internal:9000 \(DNS/])
   await world.stop()
 })
@@ -159,7 +161,7 @@ t.test('a failing seed function is reported as such, unless the peer stops', asy
   isClosed = true
   void stopping.peer.stop({ drainMS: 20_000 })
   await world.run(22_000)
-  t.match(running.log.warnings, [/the seed function fails or hangs, .*; see the event error/])
+  t.match(running.log.warnings, [/the seed function fails or hangs, .*; see the error event/])
   t.strictSame(stopping.log.warnings, [])
   await world.stop()
 })
@@ -228,7 +230,7 @@ t.test('a peer reports keys or map entries that blocked TCP holds back, until th
     const target = isShared ? peer(0).map('m') : peer(0)
     target.set('large', new Uint8Array(5_000))
     await sim.run(30_000)
-    t.match(log.warnings, [/heartbeats of .* arrive, but state .*; check that firewalls pass TCP .* MTU/])
+    t.match(log.warnings, [/heartbeats from .* arrive, but state .*; check that firewalls allow TCP .* MTU/])
     t.strictSame(kinds(0, 1), ['tcp'])
     sim.network.set({ streams: true })
     await sim.run(40_000)
@@ -247,7 +249,7 @@ t.test('a long transfer is no problem while parts of it arrive', async (t) => {
   t.strictSame(b.log.warnings, [])
   b.transport.progress = 'none'
   await world.run(20_000)
-  t.match(b.log.warnings, [/heartbeats of 127.0.0.1:9000 arrive, but state/])
+  t.match(b.log.warnings, [/heartbeats from 127.0.0.1:9000 arrive, but state/])
   a.transport.frameBytesMax = Infinity
   await world.stop()
 })
@@ -275,7 +277,7 @@ t.test('missed events are reported with their cause: a pause, the limit, or neit
     await sim.run(2_000)
     sim.network.set({ streams: true, datagrams: true })
     await sim.run(10_000)
-    return log.warnings.filter((line) => /events of|dropped events/.test(line))
+    return log.warnings.filter((line) => /events from|dropped events/.test(line))
   }
   t.match(await linesOf(true, 1, 1_000), [/expired during a pause of this process; .* longer durationMS$/])
   t.match(await linesOf(true, 12, 60_000), [/dropped events .* raise its maxEventBytes/])
@@ -290,7 +292,10 @@ t.test('a peer reports blocked UDP, and the others learn of it and of its end', 
   block(true)
   await sim.run(35_000)
   t.equal(log.warnings.length, 1)
-  t.match(log.warnings[0], new RegExp(`^telepathine ${peer(2).name}: UDP is blocked: .*; open the ports .* udp: false`))
+  t.match(
+    log.warnings[0],
+    new RegExp(`^telepathine ${peer(2).name}: UDP is blocked: .*; open the peers' ports .* udp: false`),
+  )
   t.strictSame(kinds(0, 2), ['udp'])
   block(false)
   await sim.run(40_000)
@@ -304,7 +309,9 @@ t.test('both sides report an address that cannot be reached, and neither blames 
   a.transport.hidden.add(b.peer.name)
   await world.run(30_000)
   t.match(a.log.warnings, [/the peer 127.0.0.1:9001 is alive, but this peer cannot connect to that address; correct/])
-  t.match(b.log.warnings, [/127.0.0.1:9000 cannot reach this peer at its address 127.0.0.1:9001; set the option addr/])
+  t.match(b.log.warnings, [
+    /127.0.0.1:9000 cannot reach this peer at its address 127.0.0.1:9001; set the address option/,
+  ])
   t.equal(a.log.warnings.length + b.log.warnings.length, 2)
   await world.stop()
 })
@@ -317,7 +324,7 @@ t.test('when a peer runs out of file descriptors, neither side blames a key or a
   a.transport.reaches = async () => false
   for (let i = 0; i < 30; i++) {
     a.transport.handlers?.linkDown(b.peer.name, 'unreachable')
-    b.transport.handlers?.rejected(a.peer.name, 'closes the connection', 'security:closed')
+    b.transport.handlers?.rejected(a.peer.name, 'closed the connection', 'security:closed')
     await world.run(1_000)
   }
   t.match([a.log.warnings.length, a.log.warnings], [1, [/run out of file descriptors \(EMFILE\).*ulimit -n/]])
@@ -325,7 +332,7 @@ t.test('when a peer runs out of file descriptors, neither side blames a key or a
 
   a.transport.shortage = undefined
   await world.run(30_000)
-  t.match(a.log.infos.at(-1), /over, .*EMFILE/)
+  t.match(a.log.infos.at(-1), /resolved .*EMFILE/)
   t.match(a.log.warnings[1], /cannot connect to that address/, 'an address that still fails is then reported')
   await world.stop()
 })
@@ -346,7 +353,7 @@ t.test('a loopback address on another machine is reported, although a dial of it
   a.transport.hidden.add(b.peer.name)
   a.transport.reaches = async () => true
   await world.run(30_000)
-  t.match([b.log.warnings.length, b.log.warnings], [1, [/set the option address to one that other machines can dial/]])
+  t.match([b.log.warnings.length, b.log.warnings], [1, [/set the address option to one that other machines can reach/]])
   await world.stop()
 })
 
@@ -372,11 +379,11 @@ t.test('a rejection that recurs is a problem, and a single one is not', async (t
     [
       'no network key in common',
       'security',
-      /a peer at 10.0.0.7 has another key, or none .*; give all peers the same options net/,
+      /a peer at 10.0.0.7 has another key, or none .*; give all peers the same net/,
     ],
     ['of cluster "a", not "b"', 'cluster', /belongs to another cluster \(of cluster "a", not "b"\); give/],
-    ['replayed, or clocks differ: 90 s', 'security:clock', /has another time .*; synchronize the clocks/],
-    ['answers datagrams, but TCP does not get through', 'blocked', /cannot be reached by TCP/],
+    ['replayed, or clocks differ: 90 s', 'security:clock', /has clock skew .*; synchronize the clocks/],
+    ['responds over UDP, but TCP does not get through', 'blocked', /cannot be reached over TCP/],
     ['has our own name, 127.0.0.1:9000', 'security:name', /uses the same address as this peer/],
   ] as const) {
     for (let i = 0; i < 6; i++) {
@@ -446,7 +453,7 @@ t.test('the handler of a push that throws is reported once, and so are calls bey
     [
       3,
       [
-        /the limit maxPending is reached/,
+        /the maxPending limit is reached/,
         /stack of a failed push of "mail": Error: no such address at /,
         /the handler of "mail" threw for a push from .*: no such address; a push is not/,
       ],
@@ -470,19 +477,19 @@ t.test('an idle peer reports a queue that fails or hangs, and its recovery', asy
   t.strictSame(log.warnings, [])
   engine.outcome = () => Promise.reject(new TelepathineError('ERR_QUEUE', 'the server is gone'))
   await world.run(12_000)
-  t.match(log.warnings, [/the queue memory: fails: the server is gone; check/])
+  t.match(log.warnings, [/the queue memory: is failing: the server is gone; check/])
   t.notMatch(JSON.stringify(portOf(peer).problems.standing), /is gone/, 'only the log has the text of the error')
   engine.outcome = async () => undefined
   await world.run(20_000)
-  t.match(log.infos, [/over, .* the queue/])
+  t.match(log.infos, [/resolved .* the queue/])
   const probe = deferred<undefined>()
   engine.outcome = () => probe.promise
   await world.run(16_000)
-  t.match(log.warnings[1], /fails: no answer for 10 s/)
+  t.match(log.warnings[1], /is failing: no response for 10 s/)
   probe.reject(new TelepathineError('ERR_QUEUE', 'reconnecting failed: wrong password'))
   await world.run(30_000)
   t.equal(log.warnings.length, 3, 'the cause is logged once it is known, and only once')
-  t.match(log.warnings[2], /the queue memory: fails: reconnecting failed: wrong password; check/)
+  t.match(log.warnings[2], /the queue memory: is failing: reconnecting failed: wrong password; check/)
   await world.settle(work.stop())
   await world.stop()
 })

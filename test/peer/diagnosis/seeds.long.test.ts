@@ -24,13 +24,13 @@ t.test('without a logger, a peer that meets no other warns once, with its seeds 
   const closed = `[::1]:${port}`
   const expected: string[] = []
   const expect = ({ name }: Telepathine, failures: string) =>
-    expected.push(`${name} has met no other peer for 10 s, and keeps trying its seeds: ${failures}`)
+    expected.push(`${name} has not found another peer in 10 s, and is still trying its seeds: ${failures}`)
 
   const warnings = await warningsOf(async () => {
     const foreign = await start([], { cluster: 'other' })
     const locked = await start([], { network: 'a'.repeat(32) })
-    expect(await start([closed]), `${closed} (nothing listens there)`)
-    expect(await start(() => [closed]), `${closed} (nothing listens there)`)
+    expect(await start([closed]), `${closed} (nothing is listening there)`)
+    expect(await start(() => [closed]), `${closed} (nothing is listening there)`)
     expect(await start(() => new Promise(() => {})), 'the seed function (fails or hangs)')
     expect(await start([locked.name], { network: 'b'.repeat(32) }), `${locked.name} (no network key in common)`)
     expect(
@@ -40,7 +40,7 @@ t.test('without a logger, a peer that meets no other warns once, with its seeds 
     const listed = await start([foreign.name])
     listed.addPeer(listed.name)
     expected.push(
-      `${listed.name} is not ready: the seed ${foreign.name} refuses this peer (of cluster "other", not "telepathine")`,
+      `${listed.name} is not ready: the seed ${foreign.name} rejects this peer (of cluster "other", not "telepathine")`,
     )
 
     // These stay quiet: a peer without seeds, one that is a seed, and one that has met another.
@@ -51,9 +51,9 @@ t.test('without a logger, a peer that meets no other warns once, with its seeds 
     // A logger gets its line two checks after the warnings, so a repeated warning would show.
     const logger = new Logged()
     await start([closed], { logger })
-    await until(() => logger.warnings.some((line) => line.includes('no seed answers')))
+    await until(() => logger.warnings.some((line) => line.includes('no seed is responding')))
   })
   t.strictSame(warnings.map((text) => text.replace(/; check .*/, '')).sort(), expected.sort())
-  t.match(warnings.join('\n'), /nothing listens there\); .* address is not 127.0.0.1 on another machine/)
-  t.match(warnings.join('\n'), /no network key in common\); .* cluster, network and tls match/)
+  t.match(warnings.join('\n'), /nothing is listening there\); .*address option is not 127.0.0.1 on another machine/)
+  t.match(warnings.join('\n'), /no network key in common\); .*cluster, network and tls options match/)
 })

@@ -41,7 +41,7 @@ t.test('a peer that has met another gets no warning when that one fails', async 
 t.test('the warning names sixteen addresses, and counts the rest', async (t) => {
   const check = checkOf(Array.from({ length: 18 }, (_, i) => `seed:${i + 1}`))
   check.check(10_000)
-  t.match(check.warning()?.detail, /, seed:16 \(no answer\) and 2 more$/)
+  t.match(check.warning()?.detail, /, seed:16 \(no response\) and 2 more$/)
 })
 
 const obstacle = 'the seed seed:1 refuses this peer (no network key in common)'

@@ -125,7 +125,7 @@ for (const options of [{}, { network }]) {
     const [server] = await servers(t, 1, options)
     const code = `for (let n = 0; n < 250; n++) peer.set('key ' + n, Buffer.alloc(60_000, n))`
     const { stderr } = await runCommand(t, server!.name, options, code)
-    t.match(stderr, /ERR_STOPPED.*exits before .* has sent all its writes; await peer.stop\(\) first/)
+    t.match(stderr, /ERR_STOPPED.*is exiting before .* has sent all its writes; await peer.stop\(\) first/)
   })
 }
 
@@ -172,7 +172,7 @@ const unread = {
 for (const [name, code] of Object.entries(unread)) {
   t.test(`an exit warns if a paused peer has not read ${name}`, onLinux, async (t) => {
     const { stderr } = await runBesidePaused(t, {}, code)
-    t.match(stderr, /ERR_STOPPED.*exits before .* has sent all its writes/)
+    t.match(stderr, /ERR_STOPPED.*is exiting before .* has sent all its writes/)
   })
 }
 
@@ -243,7 +243,7 @@ t.test('an exit ends its wait for a paused peer also under fake timers', onLinux
 
 t.test('without UDP, an exit warns even of a small event that a paused peer has not read', onLinux, async (t) => {
   const { stderr } = await runBesidePaused(t, { udp: false }, `peer.say('e')`)
-  t.match(stderr, /ERR_STOPPED.*exits before .* has sent all its events/)
+  t.match(stderr, /ERR_STOPPED.*is exiting before .* has sent all its events/)
 })
 
 t.test('an exit does not warn of a few datagrams to a paused peer', onLinux, async (t) => {

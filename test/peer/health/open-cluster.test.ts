@@ -25,6 +25,6 @@ t.test('a peer that other machines reach warns, once, if its cluster has neither
   await warned
   warnIfOpen(checkOptions({ bind: '0.0.0.0' }), reporter)
   await new Promise((resolve) => setImmediate(resolve))
-  t.match(warnings, [{ code: 'ERR_OPTION', message: /^cluster should be a name of your own .* "telepathine"/ }])
+  t.match(warnings, [{ code: 'ERR_OPTION', message: /^cluster should be set to a unique name .* "telepathine"/ }])
   t.equal(warnings.length, 1)
 })

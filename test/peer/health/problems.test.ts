@@ -24,7 +24,7 @@ t.test('a problem gives one line when it begins, and one when its reports have c
   t.strictSame([log.warnings, log.infos], [['telepathine a:1: it threw; catch it'], []])
   world.now += 2_000
   problems.expire()
-  t.strictSame(log.infos, ['telepathine a:1: over, 12 s after it was reported: it threw'])
+  t.strictSame(log.infos, ['telepathine a:1: resolved 12 s after it was reported: it threw'])
   t.strictSame([problems.counts.push, problems.begun.push, problems.standing], [0, 1, []])
 })
 
@@ -36,7 +36,7 @@ t.test('foreign text cannot break the line, flood the log, or hide other kinds',
   problems.report({ ...finding, kind: 'queue' })
   t.equal(log.warnings.length, perKindMax + 1)
   t.match(log.warnings[0], /^telepathine a:1: a\\u000a\\u009b\\u202ex{1,400}; catch it$/)
-  t.equal(shortMessageOf(Object.create(null)), 'a value without a text')
+  t.equal(shortMessageOf(Object.create(null)), 'a value with no string representation')
 })
 
 t.test('a logger that throws causes a warning, and one without methods is refused', async (t) => {

@@ -85,5 +85,5 @@ t.test('a peer that has run blames its absent seed', async (t) => {
   const world = new World()
   const peer = await world.settle(world.peer(0, ['127.0.0.1:9000']).start().ready())
   peer.say('event')
-  t.strictSame(await remediesOfStop(world, peer), ['check that a seed runs and accepts this peer'])
+  t.strictSame(await remediesOfStop(world, peer), ['check that a seed is running and accepts this peer'])
 })

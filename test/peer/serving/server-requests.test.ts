@@ -72,7 +72,7 @@ t.test('a stop cuts off and counts the requests that outlast its grace', async (
   const outcomes = Promise.allSettled([request('/'), request('/'), request('/')])
   await until(() => count === 3)
   const warnings = await warningsOf(() => peer.stop({ grace: 20 }))
-  t.match(warnings, [/end long polls.*answer new ones at once/])
+  t.match(warnings, [/close long polls.*respond to new ones immediately/])
   t.match(
     await outcomes,
     Array.from({ length: 3 }, () => ({ reason: { code: 'ECONNRESET' } })),

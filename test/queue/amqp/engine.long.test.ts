@@ -42,7 +42,7 @@ async function succeeds(operation: () => Promise<unknown>): Promise<void> {
 t.test('opening fails if the broker does not answer', async (t) => {
   const { url, next } = await silentServer(t)
   const came = next()
-  await t.rejects(open(url, { name: 'mute', keepMs: 60_000 }, 50), { code: 'ERR_QUEUE', message: /does not answer/ })
+  await t.rejects(open(url, { name: 'mute', keepMs: 60_000 }, 50), { code: 'ERR_QUEUE', message: /is not responding/ })
   const socket = await came
   if (!socket.closed) await once(socket, 'close')
   t.pass('the connection is closed')
@@ -59,7 +59,7 @@ t.test('opening fails if the broker stops answering after the handshake', async 
     { name: 'mute', keepMs: 60_000 },
     20,
   )
-  await t.rejects(engine.connected, { message: /does not answer/ })
+  await t.rejects(engine.connected, { message: /is not responding/ })
   t.equal(signals[0]?.aborted, true)
   await engine.close()
 })
@@ -295,7 +295,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     const { publisher } = broker
     t.ok(publisher)
     if (publisher !== undefined) publisher.publish = () => true
-    await t.rejects(asking.add(job('unheard', 's')), { code: 'ERR_QUEUE', message: /does not answer/ })
+    await t.rejects(asking.add(job('unheard', 's')), { code: 'ERR_QUEUE', message: /is not responding/ })
   })
 
   await t.test('all calls fail while the disk of the broker is full, and succeed afterwards', async (t) => {
@@ -317,7 +317,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
       )
       return error !== undefined
     })
-    t.match(error, { code: 'ERR_QUEUE', message: /accepts no messages: .*disk/ })
+    t.match(error, { code: 'ERR_QUEUE', message: /is not accepting messages: .*disk/ })
     await t.rejects(one.outcome('none'), { code: 'ERR_QUEUE' })
     await t.rejects(one.putBlob('full', new Uint8Array(1_000_000), false), { code: 'ERR_QUEUE' })
     await t.rejects(one.dead('s', 1), { code: 'ERR_QUEUE' })

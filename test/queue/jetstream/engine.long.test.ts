@@ -351,7 +351,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     )
     await first?.engine.close()
     await second?.nc.close()
-    t.strictSame(lost, ['second: the connection to JetStream was given up'])
+    t.strictSame(lost, ['second: gave up on the connection to JetStream'])
   })
 
   await t.test('invalid URLs are refused, and errors do not contain the password', async (t) => {

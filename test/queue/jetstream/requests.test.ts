@@ -31,7 +31,7 @@ t.test('a request without responders is rejected, but not one with an empty answ
 t.test('requests are rejected after their timeout, and late answers are ignored', async (t) => {
   const nats = new FakeNatsConnection()
   const requests = new NatsRequests(nats.connection, 20)
-  const late = { message: 'no answer within 20 ms', code: 408 }
+  const late = { message: 'no response within 20 ms', code: 408 }
   await Promise.all(['a', 'b'].map((subject) => t.rejects(requests.request(subject, some), late)))
   nats.answer(0, { data: some })
   const third = requests.request('c', some)

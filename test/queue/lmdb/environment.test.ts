@@ -63,7 +63,7 @@ t.test(
     await write(1)
     fillMeta(folder)
     await t.rejects(write(2), { code: 28 })
-    await t.rejects(write(3), { code: 'ERR_QUEUE', message: /opened again: .*No space left on device/ })
+    await t.rejects(write(3), { code: 'ERR_QUEUE', message: /being reopened: .*No space left on device/ })
     t.throws(() => environment.get(['a']), { code: 'ERR_QUEUE' })
     await t.rejects(
       environment.reopen(() => Promise.reject(new Error('busy'))),

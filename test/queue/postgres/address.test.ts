@@ -75,6 +75,6 @@ t.test('a client is no pool', async (t) => {
   t.strictSame([new pg.Pool(), new pg.Client(), {}, null].map(isPool), [true, false, false, false])
   await t.rejects(openQueue(new pg.Client() as never), {
     code: 'ERR_OPTION',
-    message: /or a Pool of pg, got an object/,
+    message: /or a pg Pool, got an object/,
   })
 })

@@ -193,6 +193,6 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
       name: schema.name,
     })
     const { engine } = await asPlain.open(t)
-    await t.rejects(engine.deduping.add(deduped('a')), { code: 'ERR_OPTION', message: /needs an upgrade/ })
+    await t.rejects(engine.deduping.add(deduped('a')), { code: 'ERR_OPTION', message: /requires an upgrade/ })
   })
 })

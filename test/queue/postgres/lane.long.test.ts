@@ -104,9 +104,9 @@ t.test('an engine with a limit of three connections', { skip: noPostgres ?? fals
     relay.forget()
     const added = engine.add(job('lost')).catch((error: unknown) => error)
     // a renewal may have met the silence first
-    t.match(await lease('first').then(String, String), /^\d+$|fallen silent/)
+    t.match(await lease('first').then(String, String), /^\d+$|stopped responding/)
     t.ok(await lease('second'))
-    t.match(await added, { code: 'ERR_QUEUE', message: /no answer/ })
+    t.match(await added, { code: 'ERR_QUEUE', message: /no response/ })
     t.equal(await engine.add(job('next')), 'stored')
     t.strictSame([forgotten.length, (await pids()).filter((pid) => forgotten.includes(pid))], [2, []])
   })
@@ -159,7 +159,7 @@ t.test('a database that fails', { skip: noPostgres ?? false }, async (t) => {
     ['read-only', /read-only|terminat/, changeRole('set default_transaction_read_only = on'), resetRole('reset all')],
     ['full', /disk_full/, () => schema.sql(full), () => schema.sql('drop function @.full cascade')],
     ['out of connections', /too many|terminat/, changeRole('connection limit 0'), resetRole('connection limit -1')],
-    ['silent', /no answer within 5 s|timeout/, () => server.pause(), () => server.resume()],
+    ['silent', /no response within 5 s|timeout/, () => server.pause(), () => server.resume()],
   ]
   for (const [name, message, begin, end] of faults) {
     await t.test(`gives ERR_QUEUE while it is ${name}, and the work goes on afterwards`, async (t) => {

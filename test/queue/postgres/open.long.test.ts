@@ -220,7 +220,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       ]
       for (const each of clients) {
         const enqueue = () => work.enqueue('unserved', '', { client: each })
-        t.match(await warningsOf(enqueue), [/^client of "unserved" is in no transaction/])
+        t.match(await warningsOf(enqueue), [/^the client for "unserved" is not in a transaction/])
         await client.query('begin')
         t.strictSame(await warningsOf(enqueue), [])
         await client.query('rollback')

@@ -93,7 +93,7 @@ t.test('the drivers of the guide', { skip: noPostgres ?? false }, async (t) => {
         t.ok((await Promise.all(tokens.map((token) => work.outcome(token)))).every((it, at) => it === inputs[at]))
       })
       t.strictSame(warnings, [])
-      t.match(await warningsOf(() => enqueueAll(db)), [/is in no transaction/])
+      t.match(await warningsOf(() => enqueueAll(db)), [/is not in a transaction/])
     })
   }
 })

@@ -63,7 +63,7 @@ t.test('the thread of a queue on PostgreSQL', { skip: noPostgres ?? noOpenssl },
         if (threadId < 4) await ${opened()}.catch(({ message }) => console.log(message))`,
     })
     const args = ['--import', './glue.mjs', '--input-type=module', '-e', '0']
-    t.match(await run(cwd, args), /^the queue's thread ended; .*--import file runs again/)
+    t.match(await run(cwd, args), /^the queue's thread exited; .*--import file runs again/)
   })
 
   await t.test('connects with the order of DNS results and the address families of the program', async (t) => {

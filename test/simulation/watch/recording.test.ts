@@ -101,5 +101,5 @@ t.test('join shows the keys and the introductions at the times of the report', a
     film.gauges.map((gauge) => valueAt(gauge, endOf(film))),
     [8, 80],
   )
-  t.match(film.captions.at(-1)?.text, /^All know the newcomer/)
+  t.match(film.captions.at(-1)?.text, /^All know the new peer/)
 })

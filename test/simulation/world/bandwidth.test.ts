@@ -179,7 +179,7 @@ t.test('invalid limits and peers are refused, and change nothing', async (t) => 
   ] as const) {
     t.throws(
       () => network.throttle(0, { sendBytesPerSecond: rate, receiveBytesPerSecond: value as number }),
-      new RangeError(`receiveBytesPerSecond must be a number from 1, or Infinity, got ${shown}`),
+      new RangeError(`receiveBytesPerSecond must be a number of at least 1, or Infinity, got ${shown}`),
     )
   }
   t.throws(() => network.throttle(0, { sendBytesPerSecond: -1 }), { message: /^sendBytesPerSecond must be/ })

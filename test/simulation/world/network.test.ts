@@ -156,9 +156,11 @@ t.test('an MTU drops the datagrams that exceed it with their headers, in one dir
 t.test('invalid conditions and peers are refused', async (t) => {
   const { world } = hosts(2)
   t.throws(() => world.network.set({ loss: 2 }), { message: 'loss must be from 0 to 1, got 2' })
-  t.throws(() => world.network.link(0, 1, { latencyMs: [3, 1] }), { message: /latencyMs must be \[least, most\]/ })
+  t.throws(() => world.network.link(0, 1, { latencyMs: [3, 1] }), { message: /latencyMs must be \[min, max\]/ })
   for (const mtu of [0, 1.28, NaN, null, '1280']) {
-    t.throws(() => world.network.set({ mtu: mtu as number }), { message: /^mtu must be an integer from 68, or Inf/ })
+    t.throws(() => world.network.set({ mtu: mtu as number }), {
+      message: /^mtu must be an integer of at least 68, or Inf/,
+    })
   }
   t.throws(() => world.network.cut(0, 2), { message: 'index must be an integer from 0 to 1, got 2' })
   t.throws(() => world.network.clog(-1, 0, 10), { message: 'index must be an integer from 0 to 1, got -1' })

@@ -163,7 +163,7 @@ t.test('an unknown predecessor counts as done, with a warning', async (t) => {
     const token = await work.enqueue('orphan', '', { after: [known, 'x'.repeat(24)] })
     t.equal(await crew.value(work.outcome(token)), 'begun')
   })
-  t.match(warned, [/^after of "orphan" has the unknown job x{24}, which counts as done/])
+  t.match(warned, [/^the after option of "orphan" names the unknown job x{24}, which is treated as done/])
 })
 
 long('a cancelled predecessor that expires in the step of its waiter causes a warning, each time', async (t) => {
@@ -177,7 +177,7 @@ long('a cancelled predecessor that expires in the step of its waiter causes a wa
   )
   t.match(
     warned,
-    cancelled.map((token) => new RegExp(`unknown job ${token}, which counts as done for the job [\\w-]{24}`)),
+    cancelled.map((token) => new RegExp(`unknown job ${token}, which is treated as done for the job [\\w-]{24}`)),
   )
 })
 

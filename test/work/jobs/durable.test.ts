@@ -384,10 +384,10 @@ t.test('invalid options are refused with the name, the rule and the value', asyn
     [{ expiresAt: NaN }, /expiresAt/],
     [{ key: '' }, /key/],
     [{ dedupe: '' }, /^dedupe must be a well-formed string/],
-    [{ dedupe: 'a', key: 'b' }, /^key must be left out with dedupe/],
-    [{ dedupe: 'a', after: ['x'.repeat(24)] }, /^after must be left out with dedupe/],
+    [{ dedupe: 'a', key: 'b' }, /^key must be omitted with dedupe/],
+    [{ dedupe: 'a', after: ['x'.repeat(24)] }, /^after must be omitted with dedupe/],
     [{ dedupe: 'a', replace: 1 }, /^replace must be/],
-    [{ key: 'a', replace: true }, /^replace must be left out without dedupe/],
+    [{ key: 'a', replace: true }, /^replace must be omitted unless dedupe/],
     [{ ttl: 1 }, /unknown option ttl/],
   ]
   for (const [options, message] of bad) {
@@ -415,7 +415,7 @@ t.test('an engine without dedupe refuses it, and names those that have it', asyn
   t.teardown(() => peer.stop())
   await using queue = await openQueue('memory:')
   Object.assign(queue.of(peer).engine, { deduping: undefined })
-  const message = /^dedupe needs a queue on PostgreSQL .* in a folder .* in memory/
+  const message = /^dedupe requires a queue on PostgreSQL .* in a directory .* in memory/
   await t.rejects(new Dispatcher(peer, { queue }).enqueue('x', 1, { dedupe: 'a' }), { code: 'ERR_OPTION', message })
 })
 

@@ -61,7 +61,7 @@ t.test('half of the failed calls have had their effect, and faults may hit one p
   const stored = await waiting()
   t.ok(stored > 70 && stored < 130, `${stored}`)
   own.setFaults({ isAway: true })
-  await t.rejects(crew.work(0).enqueue('x'), { code: 'ERR_QUEUE', message: /out of reach/ })
+  await t.rejects(crew.work(0).enqueue('x'), { code: 'ERR_QUEUE', message: /unreachable/ })
   await t.rejects(crew.work(0).queues(), { code: 'ERR_QUEUE' })
   t.equal(await waiting(), stored)
   own.setFaults({ latencyMs: [20, 20] })

@@ -32,7 +32,9 @@ t.test('peers that serve one name from different queues warn, and list each othe
   serve(c, 'bill')
   const warnings = await warningsOf(() => sim.run(15_000))
   t.equal(warnings.length, 3, 'each peer warns once')
-  t.ok(warnings.some((text) => text.startsWith(`${third} serves "bill" from another queue than ${first} (memory:)`)))
+  t.ok(
+    warnings.some((text) => text.startsWith(`${third} serves "bill" from a different queue than ${first} (memory:)`)),
+  )
   t.strictSame(await otherQueues(a, 'bill'), [third])
   t.strictSame((await otherQueues(c, 'bill'))?.toSorted(), [first, second].toSorted())
   await c.stop({ grace: 0 })
@@ -44,7 +46,7 @@ t.test('peers that lead one name from different queues warn', async (t) => {
   const { sim, a, c } = await cluster()
   for (const work of [a, c]) work.lead('boss', forEver)
   const warnings = await warningsOf(() => sim.run(10_000))
-  t.match(warnings, [/ leads "boss" from another queue/, / leads "boss" from another queue/])
+  t.match(warnings, [/ leads "boss" from a different queue/, / leads "boss" from a different queue/])
 })
 
 t.test('a copy of a folder is another queue, and the folder itself is not', async (t) => {

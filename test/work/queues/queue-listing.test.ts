@@ -52,6 +52,6 @@ t.test('a peer is announced again after a failure, until it is listed or its dis
 })
 
 t.test('other engines refuse to list peers', async (t) => {
-  const message = 'queue.peers() needs a queue on PostgreSQL (postgres:)'
+  const message = 'queue.peers() requires a queue on PostgreSQL (postgres:)'
   await t.rejects((await openQueue('memory:')).peers(), { code: 'ERR_OPTION', message })
 })

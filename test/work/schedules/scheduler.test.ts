@@ -215,7 +215,7 @@ t.test('running processes define their schedules again when the queue has lost t
   const records = queue.engine.records as NonNullable<typeof queue.engine.records>
   await Promise.all((await records.all()).map((record) => records.replace({ ...record, bytes: undefined }, [])))
   const warnings = await warningsOf(() => sim.run(15_000))
-  t.match(warnings, [/^the queue has lost its data. This process defines its \d schedules again/])
+  t.match(warnings, [/^the queue has lost its data. This process is redefining its \d schedules;/])
   t.ok(warnings.every((warning) => warning.startsWith('the queue has lost')))
   const listed = (await crew.work(1).schedules()).map(({ id, isPaused }) => [id, isPaused])
   t.strictSame(listed, [

@@ -125,7 +125,7 @@ t.test('a push that its timeout or a stop drops is counted, with one warning for
   })
   t.has(worker.stats, { dropped: 3, heldBytes: 0 })
   t.equal(warnings.length, 3)
-  t.match(warnings, [/dropped before it ran: the deadline/, /aborted in its handler/, /dropped .* withdrawn/])
+  t.match(warnings, [/dropped before it ran: the call's deadline/, /aborted in its handler/, /dropped .* withdrawn/])
 })
 
 t.test('a waiting call with a key runs if a push has joined it, and leaves with the last request', async (t) => {
